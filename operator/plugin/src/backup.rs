@@ -1,16 +1,17 @@
-//! `backup all` and `restore all`.
+//! Backs up and restores the whole fleet, one workload's files, or a store.
 //!
 //! | Module | Purpose |
 //! |---|---|
 //! | [`index`], [`directory`] | Define the backup format, and update a backup without damaging the previous one |
 //! | [`objects`], [`hotkeys`], [`chart`] | Select the Kubernetes objects to save, and the Secret entries to omit |
 //! | [`fleet`], [`save`] | Back up the fleet and each workload |
-//! | [`pause`], [`host_paths`] | Implement `--stop`, and report data that remains on the server |
+//! | [`host_paths`] | Report data that remains on the server |
 //! | [`patterns`], [`loss`], [`contents`] | Decide which files to exclude, and when to keep a volume's earlier archive |
-//! | [`plan`], [`rebuild`], [`start`] | Plan a restore, create suspended workloads with their data, and start them |
+//! | [`plan`], [`rebuild`], [`start`], [`stages`] | Plan a restore, create held workloads with their data, and start them |
 //! | [`obstacles`], [`placement`] | Check what a restored workload still needs before it can start |
+//! | [`state`], [`restore_state`], [`store`] | Back up and restore a single volume or store |
 //!
-//! A restore records its progress in annotations, so it can be repeated from any host. A Validator is created only
+//! A restore records its progress in holds and annotations, so it can be repeated from any host. A Validator is created only
 //! after its volumes are filled.
 
 mod chart;
@@ -25,12 +26,14 @@ mod loss;
 mod objects;
 mod obstacles;
 mod patterns;
-mod pause;
 mod placement;
 mod plan;
 mod rebuild;
+pub(crate) mod restore_state;
 mod save;
+pub(crate) mod stages;
 mod start;
+pub(crate) mod state;
 pub(crate) mod store;
 
 use std::path::{Path, PathBuf};
@@ -39,9 +42,9 @@ use anyhow::{Result, ensure};
 
 use self::directory::Directory;
 pub(crate) use self::fleet::back_up;
-pub(crate) use self::loss::check_replacement;
 use self::plan::{Plan, Step};
 use crate::cluster::kubectl::Kubectl;
+use crate::cluster::operator;
 use crate::cluster::wait::Timeout;
 use crate::help::heading;
 use crate::{host, output};
@@ -56,7 +59,7 @@ const IN_PROGRESS: &str = "in-progress";
 #[command(next_help_heading = heading::FOR_ALL)]
 pub(crate) struct BackupFlags {
     /// Stop a validator during its backup if its data cannot be copied while in use, as with Postgres. The validator is
-    /// restarted afterwards, even after an error or Ctrl-C.
+    /// restarted afterwards, within about a minute if the backup is interrupted or killed.
     #[arg(long)]
     stop: bool,
     /// Delete the backups of validators, miners and stores that are no longer in the cluster.
@@ -73,7 +76,8 @@ pub(crate) struct BackupFlags {
 #[expect(clippy::struct_excessive_bools, reason = "they are flags")]
 pub(crate) struct RestoreFlags {
     /// Confirm that the old server is off, and start the restored validators and miners. Make sure that the old ones
-    /// cannot run: a validator stops setting weights if a second copy is running.
+    /// cannot run: a validator stops setting weights if a second copy is running. Not needed on the cluster that was
+    /// backed up.
     #[arg(long)]
     old_server_is_off: bool,
     /// Directory to search for hotkeys. Default: ~/.bittensor/wallets.
@@ -150,6 +154,7 @@ fn say(text: &str) {
 
 pub(crate) fn restore(kubectl: &Kubectl, path: &Path, request: &Request<'_>) -> Result<()> {
     let directory = Directory::open(path)?;
+    operator::check_knows_holds(kubectl)?;
     let plan = Plan::make(kubectl, &directory, request)?;
     plan.show(request);
     plan.check()?;
@@ -165,21 +170,25 @@ pub(crate) fn restore(kubectl: &Kubectl, path: &Path, request: &Request<'_>) -> 
         if failures.check(&workload.name, rebuild::run(&directory, workload, request, &mut filled)).is_none() {
             continue;
         }
-        if workload.step != Step::Keep {
-            say(&format!("{}: restored, and suspended", workload.name));
+        match workload.step {
+            Step::Keep => {}
+            Step::Recreate => say(&format!("{}: recreated, with the volumes that it had left", workload.name)),
+            Step::Create | Step::Replace if workload.is_confirmed => say(&format!("{}: restored", workload.name)),
+            Step::Create | Step::Replace => say(&format!("{}: restored, and suspended", workload.name)),
         }
         failures.check(&workload.name, hotkeys::check_present(&workload.keys));
-        if workload.step != Step::Keep || workload.awaits_start() {
+        if workload.is_held {
             failures.check(&workload.name, obstacles::check(&directory, workload, request));
         }
-        if !failures.0.contains(&workload.name) {
+        if workload.is_held && !failures.0.contains(&workload.name) {
             restored.push(workload);
         }
     }
-    if request.flags.old_server_is_off {
-        start::run(&directory, &restored, request, &mut failures);
-    } else if restored.iter().any(|workload| workload.awaits_start()) {
-        say("Nothing was started. Once no other server runs them, repeat this command with --old-server-is-off.");
+    let (confirmed, unconfirmed): (Vec<_>, Vec<_>) = restored.into_iter().partition(|workload| workload.is_confirmed);
+    start::run(&directory, &confirmed, request, &mut failures);
+    if unconfirmed.iter().any(|workload| workload.should_run()) {
+        let which = if confirmed.is_empty() { "Nothing was started" } else { "The others were not started" };
+        say(&format!("{which}. Once no other server runs them, repeat this command with --old-server-is-off."));
     }
     failures.finish("restore")
 }

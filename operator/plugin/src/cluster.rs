@@ -1,7 +1,8 @@
 //! Reads and changes the cluster through the user's `kubectl`: validators, miners, their pods and their volumes.
 
+pub(crate) mod control;
 pub(crate) mod disk;
-pub(crate) mod first_start;
+pub(crate) mod hold;
 pub(crate) mod kube_node;
 pub(crate) mod kubectl;
 pub(crate) mod last_lines;
@@ -11,6 +12,7 @@ pub(crate) mod operator;
 pub(crate) mod pod_spec;
 pub(crate) mod sidecar;
 pub(crate) mod space;
+pub(crate) mod start;
 pub(crate) mod state_gate;
 pub(crate) mod storage;
 pub(crate) mod suspension;

@@ -24,6 +24,14 @@ pub(crate) fn home() -> Result<PathBuf> {
     env::home_dir().context("HOME is not set: set it to your home directory")
 }
 
+/// Returns `USER@HOST`, which tells other users who has taken a hold.
+pub(crate) fn user_at_host() -> String {
+    let user = env::var("USER").or_else(|_| env::var("LOGNAME"));
+    let user = user.unwrap_or_else(|_| rustix::process::geteuid().as_raw().to_string());
+    let host = run(Command::new("uname").arg("-n")).unwrap_or_default();
+    format!("{user}@{}", host.trim())
+}
+
 /// Runs a program and returns its output. On failure, the error contains the program's message.
 pub(crate) fn run(command: &mut Command) -> Result<String> {
     let name = Path::new(command.get_program()).file_name().unwrap_or_default().display().to_string();

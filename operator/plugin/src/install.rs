@@ -6,6 +6,7 @@
 mod check;
 mod cluster;
 mod helm;
+mod holds;
 mod images;
 pub(crate) mod k3s;
 mod old_pods;
@@ -179,6 +180,11 @@ impl Plan {
             .context("Helm rejected the values: correct --set or --values")?;
 
         let mut checks = vec![main.version_check(args.allow_downgrade)];
+        if let Some(cluster) = &cluster
+            && main.is_downgrade()
+        {
+            checks.extend(holds::checks(&cluster.kubectl)?);
+        }
         checks.extend(values.endpoint_checks());
         if images.as_ref().is_some_and(Images::needs_root) && !main.is_current {
             checks.push(server::root_check());

@@ -1,4 +1,160 @@
-//! Reads and writes a workload's volumes through a temporary pod.
+//! The one sequence in which commands reach a workload's volumes: hold, temporary pod, stream, release.
+//!
+//! | Function | Hold | Used by |
+//! |---|---|---|
+//! | [`read`] | None | `backup`, `history`, `adopt --back` |
+//! | [`read_stopped`] | `BackingUp` | `backup all --stop` |
+//! | [`replace`] | `Restoring` | `restore` |
+//! | [`Arrival`] | `WaitingForData` | `prepare`, `copy`, `adopt` |
+//!
+//! Two rules keep concurrent commands apart. Every command starts its temporary pod before it last looks at the holds,
+//! and a command that writes deletes all other temporary pods after it has taken its hold. So the other command either
+//! sees the hold, or loses its pod. [`read_stopped`] and [`replace`] take a pod that already runs, which also shortens
+//! the downtime.
 
+pub(crate) mod manifest;
 pub(crate) mod pod;
 pub(crate) mod transfer;
+
+use anyhow::{Context as _, Result, ensure};
+use crds::v1alpha1::hold::{HoldReason, Holds};
+
+use crate::cluster::control::{Control, Pods};
+use crate::cluster::hold::{self, Taken};
+use crate::cluster::sidecar::Unchanged;
+use crate::cluster::wait::Timeout;
+
+/// Reads the volumes without stopping the workload. The temporary pod must already run.
+pub(crate) fn read<T>(control: &impl Control, stream: impl FnOnce() -> Result<T>) -> Result<T> {
+    hold::refuse_half_restored(&control.name(), &control.read_holds()?.holds)?;
+    stream()
+}
+
+/// Reads the volumes through `pod` while the workload is stopped. Fails if the hold was lost in the meantime, because
+/// the workload may then have changed its files.
+pub(crate) fn read_stopped<C: Control, T>(
+    control: &C,
+    pod: &str,
+    timeout: &Timeout,
+    stream: impl FnOnce() -> Result<T>,
+) -> Result<T> {
+    let taken =
+        Taken::take(control, HoldReason::BackingUp, |holds, _| hold::refuse_half_restored(&control.name(), holds))?;
+    // A failed renewal is harmless unless the hold expires, which the release then reports.
+    let renew = |control: &C| drop(taken.change(control, |hold| hold.renewals += 1));
+    let (copied, removed) = control.renewing(renew, || {
+        let copied = taken.until_in_force(control, timeout).and_then(|()| stream());
+        (copied, control.remove_pods(Pods::Only(pod)))
+    });
+    // If the pod is still there, the hold expires, and the operator deletes the pod.
+    removed?;
+    taken.release(control, |_| ())?;
+    copied
+}
+
+/// What a workload waits for once [`replace`] has written its volumes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Afterwards {
+    Nothing,
+    /// The remaining steps of `restore all`.
+    OtherSteps,
+    /// The user's confirmation that the old server is off.
+    Confirmation,
+}
+
+/// Replaces the workload's files through `pod`. If `stream` fails, the workload stays held, unless the error is
+/// [`Unchanged`].
+pub(crate) fn replace(
+    control: &impl Control,
+    pod: &str,
+    timeout: &Timeout,
+    afterwards: Afterwards,
+    stream: impl FnOnce() -> Result<()>,
+) -> Result<()> {
+    let (name, seen) = (control.name(), control.observe()?.unwrap_or_default());
+    let taken = Taken::take(control, HoldReason::Restoring, |holds, hold| {
+        ensure!(!seen.awaits_migration(holds), "{name} is being migrated: let `kubectl mycelium adopt` finish first");
+        hold.has_data = false;
+        Ok(())
+    })?;
+    let stopped = control
+        .remove_pods(Pods::Except(pod))
+        .and_then(|()| taken.until_in_force(control, timeout))
+        .and_then(|()| taken.verify(control));
+    let has_begun = stopped.is_ok();
+    if let Err(error) = stopped.and_then(|()| stream()) {
+        // An earlier restore may have left the files half-written.
+        let is_intact = !taken.is_inherited && (!has_begun || error.is::<Unchanged>());
+        if is_intact && taken.release(control, |_| ()).is_ok() {
+            return Err(error);
+        }
+        return Err(error.context(format!("{name} stays stopped until you repeat the restore")));
+    }
+
+    let unconfirmed = hold::new(control, HoldReason::RestoreUnconfirmed);
+    let finish = || {
+        control.remove_pods(Pods::Only(pod))?;
+        match afterwards {
+            Afterwards::Nothing => taken.release(control, note_arrival),
+            Afterwards::OtherSteps => taken.change(control, |hold| hold.has_data = true),
+            Afterwards::Confirmation => taken.release(control, |holds| holds.insert(unconfirmed.clone())),
+        }
+    };
+    finish()
+        .with_context(|| format!("the files are restored, but {name} may stay stopped until you repeat the restore"))
+}
+
+/// Ends the wait of an imported workload after a restore, unless a copy to one of its other volumes is incomplete.
+fn note_arrival(holds: &mut Holds) {
+    if holds.get(HoldReason::WaitingForData).is_none_or(|hold| hold.unfinished.is_empty()) {
+        holds.remove(HoldReason::WaitingForData);
+        holds.has_arrived = true;
+    }
+}
+
+/// Adds files to the volumes of a workload that is waiting for its data.
+pub(crate) struct Arrival<'a, C> {
+    control: &'a C,
+    taken: Taken,
+    destination: Option<&'a str>,
+}
+
+impl<'a, C: Control> Arrival<'a, C> {
+    /// Takes the workload's hold over, and marks the copy to `destination` as incomplete. `start` then refuses to run,
+    /// even if a script ignores a failed copy.
+    pub(crate) fn begin(control: &'a C, destination: Option<&'a str>) -> Result<Self> {
+        let (name, seen) = (control.name(), control.observe()?.unwrap_or_default());
+        let taken = Taken::take(control, HoldReason::WaitingForData, |holds, hold| {
+            ensure!(
+                seen.is_waiting(holds),
+                "{name} is not waiting for its data: this command works between `import` and `start`. \
+                 Once it has started, use `restore state` or `kubectl cp`"
+            );
+            hold.unfinished.extend(destination.map(String::from));
+            hold::refuse_half_restored(&name, holds)
+        })?;
+        Ok(Self { control, taken, destination })
+    }
+
+    /// Starts a temporary pod with `start`, as the only one of this workload, and passes it to `stream`.
+    pub(crate) fn write<P, T>(
+        &self,
+        timeout: &Timeout,
+        start: impl FnOnce() -> Result<P>,
+        stream: impl FnOnce(&P) -> Result<T>,
+    ) -> Result<T> {
+        self.control.remove_pods(Pods::All)?;
+        self.taken.until_in_force(self.control, timeout)?;
+        let pod = start()?;
+        self.taken.verify(self.control)?;
+        read(self.control, || stream(&pod))
+    }
+
+    /// Marks the copy as no longer incomplete. `has_data` is false if it was given up before it wrote anything.
+    pub(crate) fn finish(self, has_data: bool) -> Result<()> {
+        self.taken.change(self.control, |hold| {
+            hold.unfinished.retain(|path| Some(path.as_str()) != self.destination);
+            hold.has_data |= has_data;
+        })
+    }
+}

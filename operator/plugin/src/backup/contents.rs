@@ -6,7 +6,30 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Result;
 use flate2::read::MultiGzDecoder;
-use sidecar_data::{Area, Class, Exclusions, INTERNAL, SOURCE, Takeover, for_each_tar_entry};
+use sidecar_data::volume::origin::{self, Origin};
+use sidecar_data::{Area, Class, DamagedArchive, Exclusions, INTERNAL, SOURCE, Takeover, for_each_tar_entry};
+
+/// Returns the origin record of the archived data, or `None` if the archive has no readable record. Only reads the start
+/// of the archive.
+pub(super) fn origin(archive: File) -> Option<Origin> {
+    struct Stop(Option<Origin>);
+
+    impl From<DamagedArchive> for Stop {
+        fn from(_: DamagedArchive) -> Self {
+            Self(None)
+        }
+    }
+
+    let search = for_each_tar_entry(MultiGzDecoder::new(archive), |entry| {
+        let name = entry.path().unwrap_or_default().into_owned();
+        if name == Path::new(origin::PATH) {
+            return Err(Stop(Origin::parse(entry).ok().flatten()));
+        }
+        // Only the manifest comes before the record.
+        if name.parent() == Some(Path::new(INTERNAL)) { Ok(()) } else { Err(Stop(None)) }
+    });
+    search.err()?.0
+}
 
 /// Returns how many of an archive's files the patterns exclude.
 pub(super) fn count_excluded(archive: File, exclude: &[String]) -> Result<u64> {

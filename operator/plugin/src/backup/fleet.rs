@@ -11,13 +11,12 @@ use serde_json::json;
 use super::chart::{self, Release};
 use super::directory::Directory;
 use super::hotkeys::KnownKeys;
-use super::index::{Backups, Saved};
+use super::index::{self, Backups, Saved};
 use super::save::Saver;
-use super::{BackupFlags, Failures, host_paths, objects, pause, say, store};
+use super::{BackupFlags, Failures, host_paths, objects, say, store};
 use crate::cluster::kubectl::Kubectl;
 use crate::cluster::space::{Reserve, Space};
 use crate::cluster::storage;
-use crate::cluster::suspension::PAUSED;
 use crate::cluster::target::Target;
 use crate::cluster::wait::Timeout;
 use crate::cluster::workload::Workload;
@@ -39,23 +38,18 @@ pub(crate) fn back_up(
         .map(|workload| (format!("{}/{}", workload.namespace(), workload.reference()), workload))
         .collect();
     let (mut directory, mut failures) = (Directory::create(path)?, Failures::default());
-    if flags.stop {
-        pause::handle_signals()?;
-    }
 
     let reserve = space.reserve_at(kubectl, path, workloads.values())?;
     let mut workload_saver = Saver {
         keys: KnownKeys::default(),
         pull_secrets: BTreeSet::new(),
+        cluster: index::cluster_id(kubectl),
         may_stop: flags.stop,
         accepts_losses: force,
         reserve,
         timeout,
     };
     for (name, workload) in &workloads {
-        if workload.annotation(PAUSED).is_some() {
-            failures.check(name, pause::resume_after_crash(&Target::of(kubectl, workload.clone())));
-        }
         failures.check(name, workload_saver.keys.add(kubectl, workload));
     }
     if let Some(release) = failures.check(chart::SUBJECT, Release::find(kubectl)) {

@@ -4,8 +4,11 @@ use std::collections::BTreeMap;
 
 use crds::v1alpha1::restore::Revisions;
 use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Namespace;
 use serde::{Deserialize, Serialize};
 use sidecar_data::Area;
+
+use crate::cluster::kubectl::Kubectl;
 
 /// The format version. Version 2 adds the PVC's identity and the loss record to [`Volume`], and version 3 adds
 /// [`Cause::Takeover`] and the snapshots of earlier groups.
@@ -62,6 +65,9 @@ pub(super) struct Saved {
     pub(super) time: Timestamp,
     pub(super) network: String,
     pub(super) is_suspended: bool,
+    /// The [`cluster_id`], unless the workload was itself an unconfirmed restore from another cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) cluster: Option<String>,
     pub(super) revisions: Revisions,
     /// The Validator or Miner, and the objects that it needs.
     pub(super) resources: StoredFile,
@@ -82,7 +88,10 @@ pub(super) struct Volume {
     pub(super) data_bytes: u64,
     /// The UID of the PVC from which the archive was made.
     pub(super) claim_uid: Option<String>,
-    /// The last known value of the PVC's annotation [`crate::cluster::storage::FILLED_AT`].
+    /// The ID in the origin record of the archived data. Before version 3, volumes had no such record.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) origin_id: Option<String>,
+    /// The latest time at which a restore or migration is known to have filled the volume.
     pub(super) filled_at: Option<String>,
     /// Set if the volume has lost its data, in which case `archive` is kept from an earlier backup.
     pub(super) loss: Option<Loss>,
@@ -120,6 +129,11 @@ pub(super) struct OmittedKey {
     pub(super) address: Option<String>,
     /// Whether the pod reads this entry.
     pub(super) is_required: bool,
+}
+
+/// Returns what identifies a cluster, or `None` if the user may not read it.
+pub(super) fn cluster_id(kubectl: &Kubectl) -> Option<String> {
+    kubectl.find::<Namespace>("namespace/kube-system").ok()??.metadata.uid
 }
 
 impl Index {

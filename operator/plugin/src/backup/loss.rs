@@ -1,9 +1,12 @@
 //! Detects volumes that have lost their data, so that their last good archive is not replaced.
 //!
 //! A validator that starts on an empty volume writes fresh scores within minutes, so checking for an empty volume is
-//! not enough. A volume also counts as lost if it has a different PVC that no restore, copy or checkpoint has filled,
-//! or if a checkpoint has filled it with less than the archive contains. It remains lost until the user restores it, or
-//! passes `--force` after a backup has reported the loss.
+//! not enough. Unless a restore or migration has filled it, a volume also counts as lost if its [`Origin`] names other
+//! data than the archive, if it has a different PVC that no checkpoint has filled, or if a checkpoint has filled it with
+//! less than the archive contains. It remains lost until the user restores it, or passes `--force` after a backup has
+//! reported the loss.
+
+mod legacy;
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -12,39 +15,91 @@ use std::path::Path;
 use anyhow::{Context as _, Result, bail};
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use sidecar_data::{Area, ExportReport, Reason, Takeover};
+use sidecar_data::volume::origin::{Origin, Source};
+use sidecar_data::{Area, ExportReport, Takeover};
 
 use super::directory::Directory;
-use super::index::{Backups, Cause, Loss, Saved, Volume};
+use super::index::{Backups, Cause, Loss, Saved, StoredFile, Volume};
 use super::{RESTORED_FROM, contents, patterns};
-use crate::cluster::storage::{FILLED_AT, FOUND_EMPTY_AT};
 use crate::cluster::workload::Workload;
 use crate::output;
 
 /// The state in which a backup found a volume.
 #[derive(Clone, Default)]
 pub(super) struct Found {
-    pub(super) claim_uid: Option<String>,
-    pub(super) filled_at: Option<String>,
+    claim_uid: Option<String>,
     created: Timestamp,
+    /// When a restore or migration last filled the volume.
+    filled_at: Option<Timestamp>,
     has_data: bool,
-    takeovers: Vec<Takeover>,
+    origin: Option<Origin>,
 }
 
 impl Found {
     pub(super) fn new(claim: &ObjectMeta, report: &ExportReport) -> Self {
         Self {
             claim_uid: claim.uid.clone(),
-            filled_at: claim.annotations.as_ref().and_then(|all| all.get(FILLED_AT)).cloned(),
             created: claim.creation_timestamp.as_ref().map(|time| time.0).unwrap_or_default(),
-            has_data: !report.data_files.is_empty() || report.skipped.iter().any(|one| one.reason != Reason::Key),
-            takeovers: report.takeovers.clone(),
+            filled_at: legacy::filled_at(claim).max(report.origin.as_ref().and_then(filled_at)),
+            has_data: report.has_data(),
+            origin: report.origin.clone(),
         }
     }
 
-    fn takeovers_since(&self, time: Timestamp) -> Vec<Takeover> {
-        let time_ms = u64::try_from(time.as_millisecond()).unwrap_or_default();
-        self.takeovers.iter().filter(|takeover| takeover.time_ms > time_ms).cloned().collect()
+    /// Returns the index entry for a new archive of the volume.
+    pub(super) fn to_volume(&self, archive: StoredFile, report: &ExportReport) -> Volume {
+        Volume {
+            archive,
+            data_files: report.data_files.clone(),
+            data_bytes: report.data_bytes,
+            claim_uid: self.claim_uid.clone(),
+            origin_id: self.origin_id().map(String::from),
+            filled_at: self.filled_at.map(|time| time.to_string()),
+            loss: None,
+        }
+    }
+
+    fn origin_id(&self) -> Option<&str> {
+        self.origin.as_ref()?.id.as_deref()
+    }
+
+    /// Returns when the volume was last found empty.
+    fn empty_at(&self) -> Option<Timestamp> {
+        self.origin.as_ref().filter(|origin| origin.source == Source::FreshStart).map(|origin| time(origin.time_ms))
+    }
+
+    /// Returns whether a restore or migration after `earlier` has provided the present data.
+    fn is_filled_after(&self, earlier: Option<Timestamp>) -> bool {
+        self.filled_at > earlier && self.filled_at > self.empty_at()
+    }
+
+    /// Returns whether the volume's data is known not to continue that of an archive. `origin_id` is `None` for an
+    /// archive from before volumes had a record.
+    fn has_other_data(&self, origin_id: Option<&str>, archive_time: Timestamp) -> bool {
+        let Some(origin) = &self.origin else { return false };
+        match origin_id {
+            Some(_) => origin.source != Source::Checkpoint && self.origin_id() != origin_id,
+            None => self.empty_at() > Some(archive_time),
+        }
+    }
+
+    fn takeovers_since(&self, since: Timestamp) -> Vec<Takeover> {
+        let all = self.origin.iter().flat_map(|origin| &origin.takeovers);
+        all.filter(|takeover| time(takeover.time_ms) > since).cloned().collect()
+    }
+}
+
+fn time(milliseconds: u64) -> Timestamp {
+    i64::try_from(milliseconds).ok().and_then(|it| Timestamp::from_millisecond(it).ok()).unwrap_or(Timestamp::MAX)
+}
+
+fn filled_at(origin: &Origin) -> Option<Timestamp> {
+    matches!(origin.source, Source::Archive | Source::Migration).then(|| time(origin.time_ms))
+}
+
+impl Volume {
+    fn filled_time(&self) -> Option<Timestamp> {
+        self.filled_at.as_ref()?.parse().ok()
     }
 }
 
@@ -95,15 +150,15 @@ pub(super) fn keep_archives(
             new.problems.push(format!("the volume `{name}` is missing"));
         }
         // Record the current `filled_at`, so that only a later restore clears the loss.
-        let filled_at = now.map_or(&volume.filled_at, |now| &now.filled_at).clone();
+        let filled_at = now.and_then(|now| now.filled_at).max(volume.filled_time()).map(|time| time.to_string());
         new.volumes
             .insert(name.clone(), Volume { filled_at, loss: Some(Loss { cause, archive_time }), ..volume.clone() });
     }
     accepted
 }
 
-/// Fails if `file` is an archive of `backup state` from before the volume lost its data. Such an archive records
-/// neither its PVC nor its time, so the file's modification time is used.
+/// Fails if `file` is an archive of `backup state` from before the volume lost its data. The archive's origin record
+/// identifies its data. If it has none, the file's modification time is compared with the volume's history.
 pub(crate) fn check_replacement(
     file: &Path,
     claim: &ObjectMeta,
@@ -113,19 +168,27 @@ pub(crate) fn check_replacement(
     const FIX: &str = "restore it, or rename or delete it to accept the loss";
     let Ok(archive) = File::open(file) else { return Ok(()) };
     let (archive_time, name) = (Timestamp::try_from(archive.metadata()?.modified()?)?, file.display());
-    let found_empty = claim.annotations.as_ref().and_then(|all| all.get(FOUND_EMPTY_AT)?.parse::<Timestamp>().ok());
-    if found_empty.is_some_and(|time| time > archive_time) {
-        bail!("the volume was found empty after `{name}` was saved, so that archive is kept: {FIX}");
+    let (archived, now) = (contents::origin(archive), Found::new(claim, report));
+    let origin_id = archived.as_ref().and_then(|origin| origin.id.as_deref());
+    let is_filled = now.is_filled_after(Some(archived.as_ref().map_or(archive_time, |origin| time(origin.time_ms))));
+    if now.has_other_data(origin_id, archive_time) && !is_filled {
+        let event = if now.empty_at().is_some() { "was found empty" } else { "was wiped or replaced" };
+        bail!("the volume {event} after `{name}` was saved, so that archive is kept: {FIX}");
     }
-    let now = Found::new(claim, report);
-    let takeovers = now.takeovers_since(archive_time);
+    let is_same_data = origin_id.is_some() && now.origin_id() == origin_id;
+    let takeovers = match (&archived, &now.origin) {
+        (Some(archived), Some(origin)) if is_same_data => {
+            origin.takeovers.iter().filter(|takeover| !archived.takeovers.contains(takeover)).cloned().collect()
+        }
+        _ => now.takeovers_since(archive_time),
+    };
     if takeovers.is_empty() {
-        if now.created > archive_time && now.filled_at.is_none() {
+        if now.created > archive_time && now.filled_at.is_none() && !is_same_data {
             bail!("the volume's PVC was replaced after `{name}` was saved, so that archive is kept: {FIX}");
         }
         return Ok(());
     }
-    let lost = contents::lost_file(archive, &takeovers, exclude);
+    let lost = contents::lost_file(File::open(file)?, &takeovers, exclude);
     if let Some(path) = lost.with_context(|| format!("cannot compare `{name}` with the volume: rename or delete it"))? {
         let path = output::line(&path.to_string_lossy());
         bail!(
@@ -150,9 +213,11 @@ fn cause(
         // Version 1 backups did not record the PVC, and version 1 restores did not annotate it.
         None => now.created <= archive_time || is_restored,
     };
-    let is_filled = now.filled_at.is_some() && now.filled_at != earlier.filled_at;
+    // A volume that cannot store a record only shows its restore through the workload.
+    let is_restored_without_record = is_restored && !is_same_claim && now.origin_id().is_none();
+    let is_filled = now.is_filled_after(earlier.filled_time()) || is_restored_without_record;
     let known = earlier.loss.as_ref().map(|loss| loss.cause);
-    if !now.has_data {
+    if !now.has_data || (!is_filled && now.has_other_data(earlier.origin_id.as_deref(), archive_time)) {
         return Some(if is_same_claim { Cause::Emptied } else { Cause::Replaced });
     }
     // A restore clears the list of takeovers, so these came after it.

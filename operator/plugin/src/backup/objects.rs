@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use crate::cluster::kubectl::Kubectl;
+use crate::cluster::suspension::{self, Suspension};
 
 pub(super) const SECRET: &str = "Secret";
 pub(super) const CLAIM: &str = "PersistentVolumeClaim";
@@ -61,6 +62,11 @@ impl Object {
 
     pub(super) fn annotate(&mut self, name: &str, value: &str) {
         self.metadata.annotations.get_or_insert_default().insert(name.into(), value.into());
+    }
+
+    pub(super) fn set_suspension(&mut self, wanted: Option<Suspension>) {
+        let spec = self.content.entry("spec").or_insert(Value::Null);
+        suspension::set(spec, self.metadata.annotations.get_or_insert_default(), wanted);
     }
 
     /// Returns whether the operator generates the object, so that it need not be saved.

@@ -16,17 +16,14 @@ use super::{Request, placement, save};
 use crate::cluster::pod_spec;
 use crate::cluster::storage;
 use crate::cluster::target::{Target, kube_node};
-use crate::migrate::prepare;
 use crate::output::shell;
-use crate::volume::pod as volume_pod;
+use crate::volume::manifest::{downloads, reader_of};
+use crate::volume::pod::Purpose;
 
-/// Fails with instructions if a suspended workload cannot start. The spec is read from the cluster, because the user
+/// Fails with instructions if a held workload cannot start. The spec is read from the cluster, because the user
 /// may have corrected it since an earlier run.
 pub(super) fn check(directory: &Directory, plan: &WorkloadPlan, request: &Request<'_>) -> Result<()> {
     let target = Target { pod: None, ..plan.target.now()? };
-    if !target.workload.is_suspended() {
-        return Ok(());
-    }
     let (mut model, revisions) = (storage::model_pod(&target)?, save::read_revisions(&target)?);
     let is_unmatched = placement::remove_unmatched(&target.kubectl, &mut model);
 
@@ -35,9 +32,9 @@ pub(super) fn check(directory: &Directory, plan: &WorkloadPlan, request: &Reques
     let mut manifest = save::manifest(&target, &model, &claims.keys().map(String::as_str).collect::<Vec<_>>())?;
     let templates: BTreeSet<_> = pod_spec::containers(&model).filter_map(|one| one.image.as_deref()).collect();
     let images = templates.iter().map(|image| revisions.image_for(image).unwrap_or(image)).collect();
-    let like = volume_pod::reader_of(&model, DATA_VOLUME)?;
-    manifest.containers.extend(prepare::downloads(&model, &images, &like));
-    let (pod, missing) = rebuild::start_pod(&target, &manifest, request)?;
+    let like = reader_of(&model, DATA_VOLUME)?;
+    manifest.containers.extend(downloads(&model, &images, &like));
+    let (pod, missing) = rebuild::start_pod(&target, Purpose::ImageCheck, &manifest, request)?;
 
     let mut newest = target.workload.clone();
     rebuild::unpin_followed_images(&mut newest.spec);
@@ -57,7 +54,7 @@ pub(super) fn check(directory: &Directory, plan: &WorkloadPlan, request: &Reques
     }
     ensure!(
         obstacles.is_empty(),
-        "its data is restored, but it cannot start, and stays suspended.\n{}",
+        "its data is restored, but it cannot start, and stays stopped.\n{}",
         obstacles.join("\n")
     );
     Ok(())

@@ -3,17 +3,23 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Context as _, Result, bail, ensure};
+use crds::v1alpha1::SourceSpec;
+use crds::v1alpha1::hold::{HoldReason, Holds};
+use crds::v1alpha1::restore::Revisions;
 use serde_json::json;
 
 use super::directory::Directory;
 use super::hotkeys::{self, KeySource};
-use super::index::{Backups, OmittedKey, Saved};
+use super::index::{Backups, OmittedKey, Saved, cluster_id};
 use super::objects::{CLAIM, Object};
-use super::{IN_PROGRESS, RESTORED_FROM, Request, chart, say};
+use super::{IN_PROGRESS, RESTORED_FROM, Request, chart, save, say, stages};
+use crate::cluster::control::Control as _;
+use crate::cluster::hold;
 use crate::cluster::kubectl::{Kubectl, List};
 use crate::cluster::storage;
-use crate::cluster::suspension::AWAITS_START;
+use crate::cluster::suspension::{self, Suspension};
 use crate::cluster::target::Target;
+use crate::cluster::workload::Workload;
 use crate::{host, output};
 
 pub(super) struct Plan {
@@ -21,12 +27,15 @@ pub(super) struct Plan {
     notes: BTreeSet<String>,
     /// Why the restore cannot begin.
     conflicts: Vec<String>,
+    cluster: Option<String>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Step {
     Create,
     Replace,
+    /// The workload was deleted, and has left the volumes that were backed up. Their data is newer than the backup.
+    Recreate,
     /// An earlier run has already restored the workload from this backup.
     Keep,
 }
@@ -38,6 +47,14 @@ pub(super) struct WorkloadPlan {
     /// The backup that is not used, if there is both a complete and an incomplete backup.
     other: Option<Saved>,
     pub(super) step: Step,
+    /// Whether no other server can be running the workload.
+    pub(super) is_confirmed: bool,
+    /// Whether this restore holds the workload, or an earlier run has left it held.
+    pub(super) is_held: bool,
+    /// The revisions with which the workload starts, unless `--newest` applies.
+    pub(super) revisions: Revisions,
+    /// Whether the cluster has a history for the workload.
+    pub(super) has_history: bool,
     /// The saved Validator or Miner.
     pub(super) resource: Object,
     /// The saved objects that the workload needs.
@@ -54,16 +71,53 @@ impl WorkloadPlan {
 
     /// Returns whether `--newest` applies. This includes a workload that an earlier run restored but has not started.
     pub(super) fn takes_newest(&self, request: &Request<'_>) -> bool {
-        request.flags.newest
-            && (self.step != Step::Keep || (self.awaits_start() && self.target.workload.is_suspended()))
+        request.flags.newest && (self.step != Step::Keep || (self.is_held && !self.target.may_run()))
     }
 
-    pub(super) fn awaits_start(&self) -> bool {
-        if self.step == Step::Keep {
-            self.target.workload.annotation(AWAITS_START).is_some()
+    /// Returns the suspension that the restored resource has until it is started.
+    pub(super) fn suspension(&self) -> Option<Suspension> {
+        if self.saved.is_suspended {
+            Some(Suspension::Other)
+        } else if self.is_confirmed {
+            None
         } else {
-            !self.saved.is_suspended
+            Some(Suspension::Restore)
         }
+    }
+
+    /// Returns whether the workload runs once the restore has released it.
+    pub(super) fn should_run(&self) -> bool {
+        let now = if self.exists() { Suspension::of(&self.target.workload) } else { None };
+        let after = if self.step == Step::Keep { now } else { suspension::after_restore(now, self.suspension()) };
+        matches!(after, None | Some(Suspension::Restore))
+    }
+
+    /// Describes the code that starts. The operator ignores a saved revision that the spec no longer refers to, as after
+    /// an edit that was undone.
+    fn describe_revision(&self) -> String {
+        let mut workload = self.target.workload.clone();
+        if self.step != Step::Keep {
+            workload.spec = self.resource.field("spec").clone();
+        }
+        describe_revision(&workload, &self.revisions)
+    }
+}
+
+fn describe_revision(workload: &Workload, revisions: &Revisions) -> String {
+    let source: Option<SourceSpec> = serde_json::from_value(workload.spec["source"].clone()).ok();
+    let mut templates: Vec<_> =
+        storage::template(workload).containers.into_iter().filter_map(|one| one.image).collect();
+    if let Some(source) = &source {
+        templates = vec![source.template()];
+    }
+    // An image that auto-updates have installed says more than the digest of a supporting container.
+    let mut pins = revisions.updates.iter().chain(&revisions.images);
+    match (pins.find(|pin| templates.contains(&pin.template)), source) {
+        (Some(pin), _) => output::short_image(&pin.image),
+        (None, Some(source)) if source.commit().is_none() => {
+            format!("the newest of {}", source.git_ref.as_deref().unwrap_or("the default branch"))
+        }
+        (None, _) => "as in the spec".into(),
     }
 }
 
@@ -87,7 +141,8 @@ impl Plan {
             );
         }
 
-        let mut plan = Self { workloads: Vec::new(), notes: BTreeSet::new(), conflicts: Vec::new() };
+        let mut plan =
+            Self { workloads: Vec::new(), notes: BTreeSet::new(), conflicts: Vec::new(), cluster: cluster_id(kubectl) };
         plan.notes.extend(chart::compare(kubectl, directory)?);
         for (key, backups) in all() {
             if request.names.is_empty() && backups.is_deleted {
@@ -121,8 +176,25 @@ impl Plan {
         let resource = objects.extract_if(.., |one| one.kind == "Validator" || one.kind == "Miner").next();
         let resource = resource.context("the backup lacks its Validator or Miner")?;
         let target = Target::of(kubectl, serde_json::from_value(json!(resource))?);
-        let target = target.reload()?.unwrap_or(target);
-        let step = step(&target, &saved, request)?;
+        let target = match target.reload()? {
+            Some(live) => live.until_holds_are_known(request.timeout)?,
+            None => target,
+        };
+        let (holds, volumes) = (target.read_holds()?.holds, Volumes::find(&target, &saved)?);
+        let step = step(&target, &saved, &holds, &volumes, request)?;
+        let is_same_cluster = volumes.is_any_saved || (saved.cluster.is_some() && saved.cluster == self.cluster);
+        // Whoever has suspended the workload without `stop` may have started a copy elsewhere.
+        let suspension = target.workload.metadata.uid.as_ref().and_then(|_| Suspension::of(&target.workload));
+        let ran_here = is_same_cluster
+            && holds.get(HoldReason::RestoreUnconfirmed).is_none()
+            && matches!(suspension, None | Some(Suspension::Stop));
+        let is_confirmed =
+            request.flags.old_server_is_off || ran_here || holds.get(HoldReason::RestoringStore).is_some();
+        let is_held = matches!(step, Step::Create | Step::Replace) || stages::is_pending(&holds, suspension);
+        let history = target.kubectl.find::<Object>(&format!("configmap/{}", save::history_name(&target)))?;
+        let has_history = history.is_some();
+        let keeps_history = has_history && matches!(step, Step::Keep | Step::Recreate);
+        let revisions = if keeps_history { save::read_revisions(&target)? } else { saved.revisions.clone() };
         for object in objects.iter().filter(|object| object.kind != CLAIM) {
             self.compare(object, &target.kubectl)?;
         }
@@ -142,7 +214,20 @@ impl Plan {
             });
             keys.push((key.clone(), source));
         }
-        Ok(WorkloadPlan { name: name.into(), saved, other, step, resource, objects, target, keys })
+        Ok(WorkloadPlan {
+            name: name.into(),
+            saved,
+            other,
+            step,
+            is_confirmed,
+            is_held,
+            revisions,
+            has_history,
+            resource,
+            objects,
+            target,
+            keys,
+        })
     }
 
     /// Returns the backup to restore, and the unused backup if there is one.
@@ -188,20 +273,21 @@ impl Plan {
     pub(super) fn show(&self, request: &Request<'_>) {
         let mut rows = vec![["NAME", "SAVED", "DATA", "REVISION", "ACTION"].map(String::from).to_vec()];
         for workload in &self.workloads {
-            let revisions = &workload.saved.revisions;
-            let pin = revisions.updates.iter().chain(&revisions.images).next();
-            let revision = pin.map_or("as in the spec".into(), |pin| output::short_image(&pin.image));
             let action = match workload.step {
                 Step::Create => "restore",
                 Step::Replace => "REPLACE its data",
+                Step::Recreate => "recreate it, keep its volumes",
                 Step::Keep => "already restored",
             };
-            let start = match workload.awaits_start() {
-                true if request.flags.old_server_is_off => ", start",
-                false if workload.step == Step::Keep => "",
-                _ => ", keep suspended",
+            let start = if workload.step == Step::Keep && !workload.is_held {
+                ""
+            } else if workload.should_run() && workload.is_confirmed {
+                ", start"
+            } else {
+                ", keep suspended"
             };
-            let revision = if workload.takes_newest(request) { "the newest".into() } else { revision };
+            let revision =
+                if workload.takes_newest(request) { "the newest".into() } else { workload.describe_revision() };
             rows.push(vec![
                 workload.name.clone(),
                 output::time(workload.saved.time),
@@ -230,25 +316,69 @@ impl Plan {
     }
 }
 
-fn step(target: &Target, saved: &Saved, request: &Request<'_>) -> Result<Step> {
-    let workload = &target.workload;
-    if workload.annotation(RESTORED_FROM) == Some(&saved.time.to_string()) {
+/// What the cluster has of the volumes for which a backup has an archive.
+struct Volumes {
+    /// A PVC that may contain data.
+    used: Option<String>,
+    /// Whether any PVC is the one that was backed up.
+    is_any_saved: bool,
+    /// Whether all PVCs are the ones that were backed up.
+    are_all_saved: bool,
+}
+
+impl Volumes {
+    fn find(target: &Target, saved: &Saved) -> Result<Self> {
+        let mut found = Self { used: None, is_any_saved: false, are_all_saved: true };
+        for (volume, name) in storage::data_claims(target)? {
+            let Some(archived) = saved.volumes.get(&volume) else { continue };
+            let claim: Option<Object> = target.kubectl.find(&format!("persistentvolumeclaim/{name}"))?;
+            let is_saved = claim.as_ref().is_some_and(|claim| claim.metadata.uid == archived.claim_uid);
+            found.is_any_saved |= is_saved;
+            // The archive of a volume that has lost its data is better than that volume.
+            found.are_all_saved &= is_saved && archived.loss.is_none();
+            let has_volume = |claim: &Object| claim.field("spec")["volumeName"].is_string();
+            if claim.is_some_and(|claim| has_volume(&claim) && claim.annotation(RESTORED_FROM) != Some(IN_PROGRESS)) {
+                found.used.get_or_insert(name);
+            }
+        }
+        Ok(found)
+    }
+}
+
+fn step(target: &Target, saved: &Saved, holds: &Holds, volumes: &Volumes, request: &Request<'_>) -> Result<Step> {
+    let (workload, is_half_written) = (&target.workload, hold::is_half_restored(holds));
+    let exists = workload.metadata.uid.is_some();
+    if workload.annotation(RESTORED_FROM) == Some(&saved.time.to_string()) && !is_half_written {
         // Do not replace the data twice. An interrupted command is repeated with all its flags, and the command that
         // starts the fleet may also include `--replace`.
-        let is_repeated = workload.annotation(AWAITS_START).is_some() && !request.flags.newest;
+        let is_repeated = stages::is_pending(holds, Suspension::of(workload)) && !request.flags.newest;
         return Ok(if request.replace && !is_repeated { Step::Replace } else { Step::Keep });
     }
-    let mut existing = workload.metadata.uid.as_ref().map(|_| "it".to_owned());
-    for (_, name) in storage::data_claims(target)?.iter().filter(|(volume, _)| saved.volumes.contains_key(*volume)) {
-        let claim: Option<Object> = target.kubectl.find(&format!("persistentvolumeclaim/{name}"))?;
-        let has_volume = |claim: &Object| claim.field("spec")["volumeName"].is_string();
-        if claim.is_some_and(|claim| has_volume(&claim) && claim.annotation(RESTORED_FROM) != Some(IN_PROGRESS)) {
-            existing.get_or_insert(format!("its PVC `{name}`"));
-        }
+    match &volumes.used {
+        None if !exists => Ok(Step::Create),
+        _ if request.replace => Ok(Step::Replace),
+        Some(_) if !exists && volumes.are_all_saved && !is_half_written => Ok(Step::Recreate),
+        Some(claim) if !exists => bail!("its PVC `{claim}` already exists: pass --replace to overwrite its data"),
+        _ => bail!("it already exists: pass --replace to overwrite its data"),
     }
-    match existing {
-        None => Ok(Step::Create),
-        Some(_) if request.replace => Ok(Step::Replace),
-        Some(what) => bail!("{what} already exists: pass --replace to overwrite its data"),
+}
+
+#[cfg(test)]
+mod tests {
+    use crds::v1alpha1::restore::Pin;
+
+    use super::*;
+
+    #[test]
+    fn saved_commit_of_another_branch_is_not_named() {
+        let image = format!("https://git.example/a:main@{}", "7".repeat(40));
+        let pin = Pin { template: "git+https://git.example/a:main".into(), image };
+        let revisions = Revisions { updates: vec![pin], ..Revisions::default() };
+        let describe = |branch: &str| {
+            let spec = json!({ "source": { "repository": "https://git.example/a", "ref": branch, "command": ["a"] } });
+            describe_revision(&Workload { spec, ..Workload::named("Validator", "a", "b") }, &revisions)
+        };
+        assert!(describe("main").contains("7777777"));
+        assert_eq!(describe("next"), "the newest of next");
     }
 }

@@ -1,11 +1,11 @@
-//! Restores one workload and leaves it suspended. Every step is safe to repeat.
+//! Restores one workload and leaves it held. Every step is safe to repeat.
 //!
 //! The restore does not depend on the workload's own images or placement. [`super::obstacles`] checks those afterwards.
 
 use std::collections::BTreeMap;
 use std::process::Stdio;
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Result, anyhow, bail};
 use crds::v1alpha1::annotations::FIRST_START;
 use crds::v1alpha1::files::DATA_VOLUME;
 use crds::v1alpha1::restore::{REVISIONS, Revisions};
@@ -19,11 +19,13 @@ use super::plan::{Step, WorkloadPlan};
 use super::{IN_PROGRESS, RESTORED_FROM, Request, hotkeys, placement, save, say};
 use crate::cluster::kubectl::Kubectl;
 use crate::cluster::storage;
-use crate::cluster::suspension::{self, AWAITS_START, PAUSED, STOPPED};
+use crate::cluster::suspension::{self, Suspension};
 use crate::cluster::target::Target;
 use crate::cluster::wait::Progress;
-use crate::volume::pod::{self as volume_pod, VolumePod};
+use crate::volume::manifest::idle_sidecar;
+use crate::volume::pod::{Purpose, VolumePod};
 use crate::volume::transfer::upload;
+use crate::volume::{self, Afterwards};
 
 /// Restores a workload's objects, data and history. `filled` records the namespace and name of each PVC that this run
 /// has restored, because workloads can share a PVC.
@@ -41,7 +43,7 @@ pub(super) fn run(
         object.provide(kubectl)?;
     }
     let mut target = Target { pod: None, ..plan.target.clone() };
-    let (mut resource, mut revisions) = (plan.resource.clone(), plan.saved.revisions.clone());
+    let (mut resource, mut revisions) = (plan.resource.clone(), plan.revisions.clone());
     if request.flags.newest {
         revisions = Revisions { undone: revisions.undone, ..Revisions::default() };
         unpin_followed_images(resource.spec_mut());
@@ -51,23 +53,52 @@ pub(super) fn run(
     let key = |claim: &String| (target.workload.namespace().to_owned(), claim.clone());
     claims.retain(|_, claim| !filled.contains(&key(claim)));
 
-    if plan.step != Step::Keep {
-        for claim in plan.objects.iter().filter(|object| object.kind == CLAIM) {
-            provide_claim(kubectl, claim.clone())?;
+    match plan.step {
+        Step::Create | Step::Replace => {
+            write_volumes(directory, plan, &target, (&claims, &revisions), request)?;
+            write_workload(plan, resource)?;
         }
-        if plan.step == Step::Create {
-            mark(&target, &claims, &json!(IN_PROGRESS))?;
+        Step::Recreate => {
+            if plan.takes_newest(request) || !plan.has_history {
+                write_history(&target, &revisions)?;
+            }
+            write_workload(plan, resource)?;
         }
-        let pod = start_writer(&target, plan, &claims, request)?;
-        if plan.exists() {
-            say(&format!("{}: stopping it. It stays suspended if this command is interrupted", plan.name));
-            let mut annotations = suspension::without_reasons();
-            annotations[RESTORED_FROM] = json!(null);
-            target.patch_workload(
-                &json!({ "metadata": { "annotations": annotations }, "spec": { "suspend": true, "paused": null } }),
-            )?;
-            target.until_stopped(request.timeout)?;
+        Step::Keep if plan.takes_newest(request) => {
+            write_history(&target, &revisions)?;
+            plan.target.rewrite(|_, spec, _| unpin_followed_images(spec))?;
         }
+        Step::Keep => {}
+    }
+    filled.extend(claims.values().map(key));
+    mark(&target, &claims, &Value::Null)
+}
+
+/// Writes the volumes and the history that belongs to them, under a hold that remains afterwards.
+fn write_volumes(
+    directory: &Directory,
+    plan: &WorkloadPlan,
+    target: &Target,
+    (claims, revisions): (&BTreeMap<String, String>, &Revisions),
+    request: &Request<'_>,
+) -> Result<()> {
+    for claim in plan.objects.iter().filter(|object| object.kind == CLAIM) {
+        provide_claim(&target.kubectl, claim.clone())?;
+    }
+    if plan.step == Step::Create {
+        mark(target, claims, &json!(IN_PROGRESS))?;
+    }
+    let pod = start_writer(target, plan, claims, request)?;
+    if plan.exists() {
+        say(&format!(
+            "{}: stopping it. If this command is interrupted, it stays stopped until you repeat it",
+            plan.name
+        ));
+        let annotations = json!({ RESTORED_FROM: null });
+        target.patch_workload(&json!({ "metadata": { "annotations": annotations }, "spec": { "paused": null } }))?;
+    }
+    let afterwards = if plan.is_confirmed { Afterwards::OtherSteps } else { Afterwards::Confirmation };
+    volume::replace(target, &pod.name, request.timeout, afterwards, || {
         for (position, volume) in claims.keys().enumerate() {
             let mut command = vec!["import", "--all", "--replace"];
             if volume != DATA_VOLUME {
@@ -77,17 +108,11 @@ pub(super) fn run(
             let activity = format!("{}: restoring the volume `{volume}`", plan.name);
             let imported =
                 upload(archive, &activity, |input| pod.state_at(position, &command, Some(input), Stdio::null()));
-            imported.with_context(|| format!("cannot restore the volume `{volume}`"))?;
-            storage::mark_filled(&target, &claims[volume]);
+            // Drop the error's type: even if this volume is unchanged, an earlier one may have been replaced.
+            imported.map_err(|error| anyhow!("cannot restore the volume `{volume}`: {error:#}"))?;
         }
-        write_history(&target, &revisions)?;
-        write_workload(plan, resource)?;
-    } else if plan.takes_newest(request) {
-        write_history(&target, &revisions)?;
-        plan.target.rewrite(|spec, _| unpin_followed_images(spec))?;
-    }
-    filled.extend(claims.values().map(key));
-    mark(&target, &claims, &Value::Null)
+        write_history(target, revisions)
+    })
 }
 
 /// Returns the PVCs for which the backup has an archive, keyed by volume name.
@@ -148,9 +173,9 @@ fn start_writer(
     }
     let mut manifest = save::manifest(target, &model, &claims.keys().map(String::as_str).collect::<Vec<_>>())?;
     if manifest.containers.is_empty() {
-        manifest.containers.push(volume_pod::idle_sidecar(&model, None)?);
+        manifest.containers.push(idle_sidecar(&model, None)?);
     }
-    let (pod, missing) = start_pod(target, &manifest, request)?;
+    let (pod, missing) = start_pod(target, Purpose::Write, &manifest, request)?;
     if missing.is_empty() {
         return Ok(pod);
     }
@@ -161,7 +186,7 @@ fn start_writer(
     for container in &mut manifest.containers {
         (container.image, container.image_pull_policy) = (image.clone(), None);
     }
-    let (pod, missing) = start_pod(target, &manifest, request)?;
+    let (pod, missing) = start_pod(target, Purpose::Write, &manifest, request)?;
     if let Some(MissingImage { image, cause }) = missing.first() {
         bail!("the sidecar image `{image}` is not available ({cause}): run `kubectl mycelium install` again");
     }
@@ -177,17 +202,16 @@ pub(super) struct MissingImage {
 /// missing images.
 pub(super) fn start_pod(
     target: &Target,
+    purpose: Purpose,
     manifest: &PodSpec,
     request: &Request<'_>,
 ) -> Result<(VolumePod, Vec<MissingImage>)> {
-    let name = format!("mycelium-files-{}", target.object_name());
-    target.kubectl.run(&["delete", "pod", &name, "--ignore-not-found"])?;
     // A new namespace rejects pods until its default ServiceAccount exists.
     request.timeout.until(|| {
         let account = target.kubectl.find::<Value>("serviceaccount/default")?;
         Ok(account.map_or(Progress::Pending("the namespace is being set up".into()), |_| Progress::Done(())))
     })?;
-    let pod = VolumePod::create(target, name, manifest)?;
+    let pod = VolumePod::create(target, purpose, manifest)?;
     let missing = pod.until(request.timeout, |pod| Ok(missing_images(pod)))?;
     Ok((pod, missing))
 }
@@ -221,19 +245,15 @@ fn write_history(target: &Target, revisions: &Revisions) -> Result<()> {
 }
 
 fn write_workload(plan: &WorkloadPlan, mut resource: Object) -> Result<()> {
-    resource.spec_mut()["suspend"] = json!(true);
     resource.annotate(RESTORED_FROM, &plan.saved.time.to_string());
-    if plan.awaits_start() {
-        resource.annotate(AWAITS_START, "true");
-    }
     if !plan.exists() {
+        resource.set_suspension(plan.suspension());
         return resource.create(&plan.target.kubectl);
     }
-    plan.target.now()?.rewrite(|spec, annotations| {
-        *spec = resource.spec_mut().take();
+    plan.target.rewrite(|now, spec, annotations| {
+        *spec = resource.field("spec").clone();
         annotations.remove(FIRST_START);
-        annotations.remove(STOPPED);
-        annotations.remove(PAUSED);
-        annotations.extend(resource.metadata.annotations.unwrap_or_default());
+        annotations.extend(resource.metadata.annotations.clone().unwrap_or_default());
+        suspension::set(spec, annotations, suspension::after_restore(Suspension::of(now), plan.suspension()));
     })
 }

@@ -5,35 +5,39 @@ use std::fs::File;
 
 use anyhow::{Context as _, Result, ensure};
 use crds::v1alpha1::Phase;
+use crds::v1alpha1::conditions::READY;
 use crds::v1alpha1::files::{CONTAINER, DATA_VOLUME};
 use crds::v1alpha1::first_start::remove_instructions;
+use crds::v1alpha1::hold::HoldReason;
 use crds::v1alpha1::restore::{HISTORY_SUFFIX, Revisions};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolumeClaim, Pod, PodSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use serde_json::json;
 use sidecar_data::{ExportReport, Reason, Settings, Skipped, describe};
 
 use super::directory::Directory;
 use super::hotkeys::KnownKeys;
-use super::index::{OmittedKey, Saved, StoredFile, Volume};
+use super::index::{OmittedKey, Saved, StoredFile};
 use super::loss::{self, Found};
 use super::objects::{self, Object, SECRET};
-use super::{Failures, patterns, pause, placement, say};
+use super::{Failures, patterns, placement, say};
+use crate::cluster::control::Seen;
 use crate::cluster::space::Reserve;
-use crate::cluster::suspension::AWAITS_START;
+use crate::cluster::suspension::Suspension;
 use crate::cluster::target::Target;
 use crate::cluster::wait::{Progress, Timeout};
 use crate::cluster::workload::Workload;
 use crate::cluster::{state_gate, storage};
-use crate::migrate::prepare;
-use crate::volume::pod::{self as volume_pod, VolumePod};
+use crate::volume::manifest::of_volumes;
+use crate::volume::pod::{Purpose, VolumePod};
 use crate::volume::transfer::Download;
+use crate::{output, volume};
 
 pub(super) struct Saver<'a> {
     pub(super) keys: KnownKeys,
     /// The chart's image pull Secrets, which each namespace needs.
     pub(super) pull_secrets: BTreeSet<String>,
+    pub(super) cluster: Option<String>,
     pub(super) may_stop: bool,
     /// Whether to discard the archive of a volume that an earlier backup has reported as lost (`--force`).
     pub(super) accepts_losses: bool,
@@ -62,10 +66,8 @@ impl Saver<'_> {
         let mut saved = Saved {
             time,
             network: target.workload.network().into(),
-            // A workload that is still waiting for its data counts as suspended, because the old process of an
-            // unfinished migration may still be running.
-            is_suspended: (target.workload.is_suspended() || state_gate::is_closed(&target.kubectl, &target.workload)?)
-                && target.workload.annotation(AWAITS_START).is_none(),
+            is_suspended: is_suspended(target)?,
+            cluster: if is_unconfirmed(target) { None } else { self.cluster.clone() },
             resources: directory.add_yaml(&file_stem(name), &objects::list(&resources))?,
             volumes: BTreeMap::new(),
             omitted_keys,
@@ -86,13 +88,9 @@ impl Saver<'_> {
         let (mut found, mut omissions) = (BTreeMap::new(), Vec::new());
         for (volume, (archive, report)) in self.copy(directory, name, target, &volumes, &saved.revisions, failures)? {
             let now = Found::new(&bound[&volume], &report);
-            let (claim_uid, filled_at) = (now.claim_uid.clone(), now.filled_at.clone());
-            let ExportReport { data_files, data_bytes, skipped, .. } = report;
-            saved
-                .volumes
-                .insert(volume.clone(), Volume { archive, data_files, data_bytes, claim_uid, filled_at, loss: None });
+            saved.volumes.insert(volume.clone(), now.to_volume(archive, &report));
             found.insert(volume.clone(), now);
-            omissions.push((volume, skipped));
+            omissions.push((volume, report.skipped));
         }
         if let Some(earlier) = directory.index.nodes.get(name) {
             let workload = &target.workload;
@@ -112,7 +110,7 @@ impl Saver<'_> {
         Ok(saved)
     }
 
-    /// Copies the volumes. If files were in use and `--stop` is set, copies them again while the workload is suspended.
+    /// Copies the volumes. If files were in use and `--stop` is set, copies them again under a hold.
     fn copy(
         &self,
         directory: &Directory,
@@ -130,28 +128,37 @@ impl Saver<'_> {
         if model.node_name.is_none() {
             placement::remove_unmatched(&target.kubectl, &mut model);
         }
-        let pod = prepare::run_pod(target, &manifest(target, &model, volumes)?, self.timeout)?;
+        let pod = VolumePod::start(target, Purpose::FleetBackup, &manifest(target, &model, volumes)?, self.timeout)?;
         let export = |is_stopped| {
             let archives = self.export(directory, name, &pod, volumes, is_stopped)?;
             let has_same_code = read_revisions(target)?.updates == revisions.updates;
             ensure!(has_same_code, "it was updated during the copy: try again");
             Ok(archives)
         };
-        let mut archives = export(target.pod.is_none())?;
+        let archives = volume::read(target, || export(!target.may_run()))?;
+        if !target.may_run() {
+            ensure!(has_stayed_stopped(target)?, "its pod started during the copy: try again");
+            return Ok(archives);
+        }
         let uid = |target: &Target| target.pod.as_ref().map(|pod| pod.metadata.uid.clone());
         ensure!(uid(&target.now()?) == uid(target), "its pod was replaced during the copy: try again");
         let mut skipped = archives.values().flat_map(|(_, report)| &report.skipped);
-        if self.may_stop
-            && !target.workload.is_suspended()
-            && skipped.any(|one| matches!(one.reason, Reason::InUse | Reason::Busy))
-        {
-            target.check_managed().context("--stop cannot stop it")?;
-            target.check_hotkey_is_settled().context("--stop cannot stop it")?;
-            let (copied, restarted) = pause::while_stopped(target, self.timeout, || export(true));
-            failures.check(name, restarted);
-            archives = copied?;
+        if !self.may_stop || !skipped.any(|one| matches!(one.reason, Reason::InUse | Reason::Busy)) {
+            return Ok(archives);
         }
-        Ok(archives)
+
+        let may_stop = target.until_holds_are_known(self.timeout).and_then(|now| {
+            now.check_not_paused()?;
+            if !now.workload.is_suspended() {
+                now.check_managed()?;
+            }
+            now.check_hotkey_is_settled()
+        });
+        may_stop.context("--stop cannot stop it")?;
+        output::note(&format!("stopping {} for its copy", target.workload.reference()));
+        let copied = volume::read_stopped(target, &pod.name, self.timeout, || export(true));
+        failures.check(name, target.until_released(self.timeout, READY));
+        copied
     }
 
     fn export(
@@ -180,7 +187,7 @@ impl Saver<'_> {
         remove_instructions(own.spec_mut());
         // Save it as suspended, so that applying the file by hand cannot start a second signer, or a validator without
         // its data.
-        own.spec_mut()["suspend"] = json!(true);
+        own.set_suspension(Some(Suspension::Other));
 
         let shared = [format!("namespace/{}", workload.namespace()), storage::network_resource(workload.network())];
         let mut all = objects::fetch(kubectl, &shared.into())?;
@@ -200,6 +207,30 @@ impl Saver<'_> {
         all.push(own);
         Ok((all, omitted))
     }
+}
+
+/// Returns whether a restore must leave the workload suspended. That includes one that is still waiting for its data,
+/// because the old process of an unfinished migration may be running.
+fn is_suspended(target: &Target) -> Result<bool> {
+    let seen = Seen::of(target);
+    if seen.hold(HoldReason::WaitingForData).or(seen.hold(HoldReason::MigrationReverted)).is_some() {
+        return Ok(true);
+    }
+    match seen.suspension {
+        Some(suspension) => Ok(suspension != Suspension::Restore),
+        None => state_gate::is_closed(&target.kubectl, &target.workload),
+    }
+}
+
+fn is_unconfirmed(target: &Target) -> bool {
+    let seen = Seen::of(target);
+    seen.hold(HoldReason::RestoreUnconfirmed).is_some() || seen.suspension == Some(Suspension::Restore)
+}
+
+/// Returns whether a workload that was stopped when `target` was read shows no sign of having run since.
+pub(super) fn has_stayed_stopped(target: &Target) -> Result<bool> {
+    let now = target.now()?;
+    Ok(!now.may_run() && now.workload.metadata.generation == target.workload.metadata.generation)
 }
 
 /// Reports the objects that the template requires but that do not exist. A running pod survives the deletion of its
@@ -227,6 +258,7 @@ fn until_settled(target: &Target, timeout: &Timeout) -> Result<Target> {
     };
     target.until(timeout, |now| {
         let is_settled = match &now.pod {
+            Some(_) if !now.may_run() => true,
             Some(pod) => {
                 let is_leaving = pod.metadata.deletion_timestamp.is_some() || now.workload.is_suspended();
                 !is_leaving && has_its_files(pod) && now.workload.status.phase != Some(Phase::RollingBack)
@@ -262,15 +294,13 @@ fn bound_claims(target: &Target, claims: &BTreeMap<String, String>) -> Result<BT
     Ok(bound)
 }
 
-/// Builds the spec of the temporary pod, with the exclusion patterns and a deadline that allows for long copies.
+/// Builds the spec of the temporary pod, with the exclusion patterns.
 pub(super) fn manifest(target: &Target, model: &PodSpec, volumes: &[&str]) -> Result<PodSpec> {
     let settings = |volume: &str| Settings {
         exclude: patterns::of_volume(&target.workload, volume),
         ..storage::settings(&target.workload)
     };
-    let mut pod = volume_pod::manifest(model, volumes, settings)?;
-    pod.active_deadline_seconds = Some(prepare::LIFETIME_SECONDS);
-    Ok(pod)
+    of_volumes(model, volumes, settings)
 }
 
 fn file_stem(name: &str) -> String {

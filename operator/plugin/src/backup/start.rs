@@ -1,49 +1,49 @@
-//! `--old-server-is-off`: starts the restored workloads and restores the stores.
+//! Starts the restored workloads and restores the stores, once no other server can be running them.
 //!
 //! A store can only be restored through running sidecars. If a Network has a store snapshot, its sidecars therefore
-//! start first, while the programs wait behind the gate of [`crate::cluster::state_gate`] and never see an empty store.
+//! start first, while a hold keeps the programs from seeing an empty store.
 
 use std::collections::BTreeMap;
 
 use anyhow::{Context as _, Result};
 use crds::v1alpha1::Network;
-use crds::v1alpha1::annotations::FIRST_START;
 use crds::v1alpha1::conditions::READY;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::directory::Directory;
 use super::index::StoredFile;
 use super::plan::WorkloadPlan;
-use super::{Failures, IN_PROGRESS, RESTORED_FROM, Request, say, store};
-use crate::cluster::suspension::AWAITS_START;
+use super::{Failures, IN_PROGRESS, RESTORED_FROM, Request, say, stages, store};
+use crate::cluster::storage;
 use crate::cluster::target::Target;
 use crate::cluster::wait::Progress;
-use crate::cluster::{first_start, state_gate, storage};
+use crate::migrate::first_start;
 use crate::output;
 
 pub(super) fn run(directory: &Directory, workloads: &[&WorkloadPlan], request: &Request<'_>, failures: &mut Failures) {
     let mut networks = BTreeMap::<_, Vec<_>>::new();
-    for workload in workloads.iter().filter(|workload| workload.awaits_start()) {
-        networks.entry(&workload.saved.network).or_default().push(*workload);
+    for workload in workloads {
+        if workload.should_run() {
+            networks.entry(&workload.saved.network).or_default().push(*workload);
+        } else {
+            failures.check(&workload.name, release(&workload.target, request));
+        }
     }
     let mut started = Vec::new();
     for (network, workloads) in networks {
         let snapshot = directory.index.stores.get(network);
         let stored = snapshot.map_or(Ok(()), |snapshot| restore_store(directory, snapshot, &workloads, request));
-        if failures.check(&format!("the store of {network}"), stored).is_some() {
-            started.extend(
-                workloads
-                    .into_iter()
-                    .filter(|workload| failures.check(&workload.name, release(&workload.target)).is_some()),
-            );
+        if failures.check(&format!("the store of {network}"), stored).is_none() {
+            continue;
+        }
+        for workload in workloads {
+            if failures.check(&workload.name, release(&workload.target, request)).is_some() {
+                started.push(workload);
+            }
         }
     }
     for WorkloadPlan { name, target, .. } in started {
-        let ready = target.until_ready(request.timeout, READY, |_, _| Ok(true));
-        // Do this even if the pod is not ready: updates wait for this step, and an update may repair the workload.
-        failures.check(name, target.now().and_then(|now| first_start::finish(&now)));
-        let done = json!({ "metadata": { "annotations": { AWAITS_START: null } } });
-        if failures.check(name, ready.and_then(|_| target.patch_workload(&done))).is_some() {
+        if failures.check(name, target.until_released(request.timeout, READY)).flatten().is_some() {
             say(&format!("{name}: running"));
         }
     }
@@ -82,7 +82,9 @@ fn restore_store(
     let record =
         |value: &str| target.patch(&resource, &json!({ "metadata": { "annotations": { RESTORED_FROM: value } } }));
     record(IN_PROGRESS)?;
-    workloads.iter().try_for_each(|workload| start_sidecar(&workload.target.now()?))?;
+    workloads
+        .iter()
+        .try_for_each(|workload| stages::start_sidecar(&workload.target, request.flags.old_server_is_off))?;
     let mut last_error = String::new();
     // Replacing is safe, because the only keys in the store so far are the checkpoints of these pods.
     let restored = target.until(request.timeout, |now| match store::restore(&now, directory.read(snapshot)?, true) {
@@ -98,28 +100,7 @@ fn restore_store(
     Ok(())
 }
 
-/// Starts the pod and its sidecar, but holds back the other containers with the state gate.
-fn start_sidecar(target: &Target) -> Result<()> {
-    let gate = state_gate::name(&target.object_name());
-    target.kubectl.run(&["delete", "configmap", &gate, "--ignore-not-found"])?;
-    let reference = json!({ "configMapRef": { "name": gate } });
-    target.rewrite(|spec, annotations| {
-        spec["suspend"] = json!(false);
-        annotations.insert(FIRST_START.into(), "true".into());
-        for container in spec["template"]["spec"]["containers"].as_array_mut().into_iter().flatten() {
-            match &mut container["envFrom"] {
-                Value::Array(sources) if sources.contains(&reference) => {}
-                Value::Array(sources) => sources.push(reference.clone()),
-                none => *none = json!([reference]),
-            }
-        }
-    })
-}
-
-fn release(target: &Target) -> Result<()> {
-    let target = target.now()?;
-    if state_gate::is_closed(&target.kubectl, &target.workload)? {
-        first_start::allow(&target)?;
-    }
-    target.patch_workload(&json!({ "spec": { "suspend": null } }))
+fn release(target: &Target, request: &Request<'_>) -> Result<()> {
+    stages::release(target, request.flags.old_server_is_off)?;
+    first_start::finish(&target.now()?)
 }

@@ -16,8 +16,8 @@ use crate::cluster::launch;
 use crate::host;
 use crate::output::own_errors;
 
-/// The field manager under which the plugin patches objects. `start` uses it to recognise the plugin's own suspensions.
-/// It must not start with `kubectl`, because Flux reverts the fields of such managers.
+/// The field manager under which the plugin patches objects. It must not start with `kubectl`, because Flux reverts the
+/// fields of such managers.
 pub(crate) const FIELD_MANAGER: &str = "mycelium-plugin";
 
 /// The flags that select cluster, user and namespace. They are passed on to kubectl.
@@ -142,6 +142,15 @@ impl Kubectl {
     pub(crate) fn sidecar(&self, pod: &str, args: &[&str]) -> Result<String> {
         let pod = format!("pod/{pod}");
         self.run(&[&["exec", &pod, "--container=sidecar", "--", "mycelium-sidecar"], args].concat())
+    }
+}
+
+/// Returns whether a conditional write has failed because another client was faster. Other errors are passed on.
+pub(crate) fn is_conflict(written: Result<()>) -> Result<bool> {
+    match written {
+        Ok(()) => Ok(false),
+        Err(error) if ["(Conflict)", "(AlreadyExists)"].iter().any(|code| error.to_string().contains(code)) => Ok(true),
+        Err(error) => Err(error),
     }
 }
 

@@ -1,11 +1,15 @@
-//! Detects whether an operator is running. Without an operator, the status of each resource goes stale.
+//! Detects whether an operator is running, and whether it is new enough. Without an operator, the status of each
+//! resource goes stale.
 
 use std::time::{Duration, Instant};
 
+use anyhow::{Context as _, Result, ensure};
 use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
+use semver::Version;
 
 use crate::cluster::kubectl::{Kubectl, List};
+use crate::cluster::storage;
 use crate::output;
 
 const SELECTOR: &str = "--selector=app.kubernetes.io/name=mycelium,app.kubernetes.io/component=operator";
@@ -25,6 +29,15 @@ pub(crate) fn outage(kubectl: &Kubectl) -> Option<String> {
         "No operator is running, so this status is {age} old. Running pods keep signing, but are not updated or replaced. \
          Check `kubectl get pods -A -l app.kubernetes.io/component=operator`."
     ))
+}
+
+/// Fails unless the installed operator enforces holds. An older one would start a pod on half-written files.
+pub(crate) fn check_knows_holds(kubectl: &Kubectl) -> Result<()> {
+    const UPGRADE: &str = "this command needs operator 0.4.0 or newer: run `kubectl mycelium install` to upgrade it";
+    let labels = storage::operator(kubectl).context(UPGRADE)?.metadata.labels.unwrap_or_default();
+    let version = labels.get("app.kubernetes.io/version").and_then(|text| Version::parse(text).ok());
+    ensure!(version.is_some_and(|version| (version.major, version.minor) >= (0, 4)), UPGRADE);
+    Ok(())
 }
 
 fn seconds_down(lease: &LeaseSpec, now: Timestamp) -> Option<u64> {

@@ -7,6 +7,14 @@ use anyhow::{Context as _, Result, ensure};
 use crate::cluster::kubectl::Kubectl;
 use crate::output;
 
+/// The exit code of a `state` command that has failed without changing any file.
+const EXIT_UNCHANGED: i32 = 3;
+
+/// The error of a `state` command that has failed without changing any file.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(crate) struct Unchanged(pub(crate) String);
+
 /// Runs `mycelium-sidecar` in a pod's sidecar container, streaming its input and output. Prints its warnings.
 pub(crate) fn exec(kubectl: &Kubectl, pod: &str, args: &[&str], input: Option<Stdio>, result: Stdio) -> Result<()> {
     let warnings = exec_in(kubectl, (pod, "sidecar"), args, input, result)?;
@@ -29,11 +37,14 @@ pub(crate) fn exec_in(
     let ended =
         command.stdin(input.unwrap_or_else(Stdio::inherit)).stdout(result).output().context("cannot run kubectl")?;
     let message = String::from_utf8_lossy(&ended.stderr);
-    let message = message.trim().trim_end_matches("command terminated with exit code 1").trim_end();
+    let message = message.split("command terminated with exit code").next().unwrap_or_default().trim();
     ensure!(
         !message.contains("error: unrecognized subcommand") && !message.contains("error: unexpected argument"),
         "the sidecar is too old for this command: upgrade it"
     );
-    ensure!(ended.status.success(), "{}", message.trim_start_matches("error: "));
+    let error = message.trim_start_matches("error: ");
+    ensure!(ended.status.code() != Some(EXIT_UNCHANGED), Unchanged(error.into()));
+    ensure!(ended.status.success() || !error.is_empty(), "the command in the pod `{pod}` was interrupted");
+    ensure!(ended.status.success(), "{error}");
     Ok(message.into())
 }

@@ -6,7 +6,6 @@ use anyhow::{Context as _, Result, bail};
 use crds::v1alpha1::annotations::{ACTIVE_REPLICA, LEFT_BEHIND};
 use crds::v1alpha1::files::{DATA_VOLUME, SIDECAR_ID, data_claim};
 use crds::v1alpha1::{GROUP, Network, home};
-use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::Deployment;
 use k8s_openapi::api::core::v1::{
     Container, LocalObjectReference, PersistentVolumeClaim, PersistentVolumeClaimVolumeSource, PodSpec, Volume,
@@ -22,27 +21,6 @@ use crate::cluster::workload::Workload;
 use crate::output;
 
 const SIDECAR_IMAGE: &str = "MYCELIUM_SIDECAR_IMAGE";
-/// PVC annotation with the time at which a restore or copy last filled the volume. It tells a backup that a new PVC has
-/// received the data, so that the change of PVC does not count as data loss.
-pub(crate) const FILLED_AT: &str = "mycelium.network/filled-at";
-/// PVC annotation with the time at which `backup state` found the volume empty, although it had an archive to replace.
-/// A restore or copy removes it.
-pub(crate) const FOUND_EMPTY_AT: &str = "mycelium.network/found-empty-at";
-
-/// Sets the `FILLED_AT` annotation on a PVC. A failure is only a warning, because the data is already in place.
-pub(crate) fn mark_filled(target: &Target, claim: &str) {
-    let patch = json!({ "metadata": { "annotations": { FILLED_AT: Timestamp::now(), FOUND_EMPTY_AT: null } } });
-    if let Err(error) = target.patch(&format!("persistentvolumeclaim/{claim}"), &patch) {
-        output::note(&format!(
-            "warning: cannot annotate the PVC `{claim}`, so the next `backup all` may need --force: {error:#}"
-        ));
-    }
-}
-
-pub(crate) fn mark_empty(target: &Target, claim: &str) -> Result<()> {
-    let patch = json!({ "metadata": { "annotations": { FOUND_EMPTY_AT: Timestamp::now() } } });
-    target.patch(&format!("persistentvolumeclaim/{claim}"), &patch)
-}
 
 pub(crate) fn template(workload: &Workload) -> PodSpec {
     serde_json::from_value(workload.spec["template"]["spec"].clone()).unwrap_or_default()

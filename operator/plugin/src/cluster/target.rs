@@ -7,16 +7,19 @@ use std::collections::BTreeMap;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use crds::v1alpha1::annotations::{SETTINGS_HASH, SIDECAR_IMAGE, SOURCE, SPEC_HASH};
-use crds::v1alpha1::conditions::{INVALID_SPEC, UP_TO_DATE, reason};
+use crds::v1alpha1::conditions::{HELD, INVALID_SPEC, UP_TO_DATE, reason};
+use crds::v1alpha1::hold::HELD as PLACEHOLDER;
 use crds::v1alpha1::{GROUP, Phase};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{ContainerStatus, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use serde_json::{Value, json};
 
-use crate::cluster::kubectl::{FIELD_MANAGER, Kubectl, List};
+use crate::cluster::control::Control as _;
+use crate::cluster::kubectl::{FIELD_MANAGER, Kubectl, List, is_conflict};
 use crate::cluster::wait::{Progress, Timeout};
 use crate::cluster::workload::Workload;
+use crate::cluster::{hold, operator};
 use crate::output;
 
 /// The number of container restarts after which a wait fails. A few are allowed, because a program may crash while its
@@ -51,7 +54,50 @@ impl Target {
     pub(crate) fn find_managed(kubectl: &Kubectl, name: &str) -> Result<Self> {
         let target = Self::find(kubectl, name)?;
         target.check_managed()?;
+        if let Some(hold) = target.workload.status.holds.first() {
+            return Err(hold::refusal(&target.workload.reference(), hold.reason));
+        }
         Ok(target)
+    }
+
+    /// Like [`Self::find`], for commands that take or end a hold.
+    pub(crate) fn find_for_hold(kubectl: &Kubectl, name: &str, timeout: &Timeout) -> Result<Self> {
+        Self::of(kubectl, Workload::find(kubectl, name)?).until_holds_are_known(timeout)
+    }
+
+    /// Waits until the status lists the workload's holds. Fails if the operator would ignore them.
+    pub(crate) fn until_holds_are_known(&self, timeout: &Timeout) -> Result<Self> {
+        self.until(timeout, |now| {
+            if now.current(HELD).is_some() {
+                return Ok(Progress::Done(now));
+            }
+            if now.workload.condition(HELD).is_none() && !now.workload.status.conditions.is_empty() {
+                operator::check_knows_holds(&now.kubectl)?;
+            }
+            Ok(Progress::Pending("the operator has not acted yet".into()))
+        })
+    }
+
+    /// Returns whether there is a pod in which the subnet's code can run.
+    pub(crate) fn may_run(&self) -> bool {
+        self.pod.as_ref().is_some_and(|pod| annotation(pod, PLACEHOLDER).is_none())
+    }
+
+    /// Waits until a workload whose hold has ended is ready again. Returns its pod, or `None` if something else keeps
+    /// it stopped.
+    pub(crate) fn until_released(&self, timeout: &Timeout, cause: &str) -> Result<Option<Pod>> {
+        let name = self.workload.reference();
+        if let Some(other) = self.read_holds()?.holds.holds.first() {
+            output::note(&format!("note: {}", hold::refusal(&name, other.reason)));
+            return Ok(None);
+        }
+        match self.until_ready(timeout, cause, |now, _| Ok(now.may_run())) {
+            Err(_) if self.now().is_ok_and(|now| now.workload.is_suspended()) => {
+                output::note(&format!("{name} stays suspended: `kubectl mycelium start {name}` resumes it"));
+                Ok(None)
+            }
+            ready => ready.map(Some),
+        }
     }
 
     /// Fails if the operator would ignore a change to the workload's spec.
@@ -72,7 +118,7 @@ impl Target {
         }
     }
 
-    /// Fails if suspending the workload would end its wait for a new hotkey's registration.
+    /// Fails if the workload's next pod could have a new hotkey that is not registered.
     pub(crate) fn check_hotkey_is_settled(&self) -> Result<()> {
         let up_to_date = self.workload.condition(UP_TO_DATE);
         ensure!(
@@ -129,19 +175,23 @@ impl Target {
         self.patch(&self.resource(), patch)
     }
 
-    /// Replaces the spec and the annotations atomically. Fails if the spec was edited since it was read.
-    pub(crate) fn rewrite(&self, change: impl FnOnce(&mut Value, &mut BTreeMap<String, String>)) -> Result<()> {
-        let (mut spec, mut annotations) =
-            (self.workload.spec.clone(), self.workload.metadata.annotations.clone().unwrap_or_default());
-        change(&mut spec, &mut annotations);
-        let patch = json!([
-            { "op": "test", "path": "/metadata/generation", "value": self.workload.metadata.generation },
-            { "op": "replace", "path": "/spec", "value": spec },
-            { "op": "add", "path": "/metadata/annotations", "value": annotations },
-        ]);
-        let args =
-            ["patch", &self.resource(), "--type=json", "--field-manager", FIELD_MANAGER, "--patch-file=/dev/stdin"];
-        self.kubectl.send(&args, &patch).map(drop)
+    /// Reads the workload again, and replaces its spec and annotations atomically.
+    pub(crate) fn rewrite(&self, change: impl Fn(&Workload, &mut Value, &mut BTreeMap<String, String>)) -> Result<()> {
+        hold::until_written(|| {
+            let workload: Workload = self.kubectl.get(&[&self.resource()])?;
+            let (mut spec, mut annotations) =
+                (workload.spec.clone(), workload.metadata.annotations.clone().unwrap_or_default());
+            change(&workload, &mut spec, &mut annotations);
+            let patch = json!([
+                { "op": "replace", "path": "/metadata/resourceVersion", "value": workload.metadata.resource_version },
+                { "op": "replace", "path": "/spec", "value": spec },
+                { "op": "add", "path": "/metadata/annotations", "value": annotations },
+            ]);
+            let args =
+                ["patch", &self.resource(), "--type=json", "--field-manager", FIELD_MANAGER, "--patch-file=/dev/stdin"];
+            let is_overtaken = is_conflict(self.kubectl.send(&args, &patch).map(drop))?;
+            Ok(if is_overtaken { None } else { Some(()) })
+        })
     }
 
     /// Waits until the operator has observed that the workload is suspended, and the pod is gone.
@@ -164,8 +214,12 @@ impl Target {
         if workload.metadata.uid.is_some() {
             manifest["metadata"]["ownerReferences"] = json!([owner]);
         }
+        self.create(&manifest)
+    }
+
+    pub(crate) fn create(&self, manifest: &Value) -> Result<()> {
         let mut file = tempfile::NamedTempFile::new()?;
-        serde_json::to_writer(&mut file, &manifest)?;
+        serde_json::to_writer(&mut file, manifest)?;
         self.kubectl.run(&["create", &format!("--filename={}", file.path().display())]).map(drop)
     }
 

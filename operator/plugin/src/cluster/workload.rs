@@ -24,6 +24,13 @@ pub(crate) struct Workload {
 }
 
 impl Workload {
+    /// Returns a workload of which only the identity is known.
+    pub(crate) fn named(kind: &str, namespace: &str, name: &str) -> Self {
+        let metadata =
+            ObjectMeta { namespace: Some(namespace.into()), name: Some(name.into()), ..ObjectMeta::default() };
+        Self { kind: kind.into(), metadata, spec: Value::Null, status: WorkloadStatus::default() }
+    }
+
     /// Lists the workloads in the namespace, or in all namespaces. This takes two API requests.
     pub(crate) fn list(kubectl: &Kubectl, all_namespaces: bool) -> Result<Vec<Self>> {
         let filter = format!("--all-namespaces={all_namespaces}");

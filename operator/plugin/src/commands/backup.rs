@@ -2,20 +2,17 @@
 
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, Result, bail, ensure};
-use crds::v1alpha1::files::DATA_VOLUME;
-use k8s_openapi::api::core::v1::PersistentVolumeClaim;
-use sidecar_data::{ExportReport, Reason, describe};
+use anyhow::{Context as _, Result, ensure};
 
 use crate::backup::flags::Transfer;
-use crate::backup::{self, store};
+use crate::backup::{self, state, store};
 use crate::cluster::kubectl::Kubectl;
 use crate::cluster::space::Space;
 use crate::cluster::storage;
 use crate::cluster::target::Target;
 use crate::host::local_file::LocalFile;
 use crate::output;
-use crate::volume::pod::VolumePod;
+use crate::volume::pod::{Purpose, VolumePod};
 use crate::volume::transfer::{Data, Download};
 
 /// Back up the whole fleet, one validator's or miner's data, or a store.
@@ -72,13 +69,14 @@ pub(super) fn run(kubectl: &Kubectl, Args { transfer, file, force, space, fleet 
     }
     // Only check that the file can be created, so that Ctrl-C while waiting for the pod does not leave a partial file.
     drop(LocalFile::create(file, *force)?);
-    let volume = (transfer.data == Data::State).then(|| VolumePod::start(&target, &transfer.timeout));
+    let volume =
+        (transfer.data == Data::State).then(|| VolumePod::of_state(&target, Purpose::Archive, &transfer.timeout));
     let (volume, backup) = (volume.transpose()?, LocalFile::create(file, *force)?);
     let reserve = space.reserve_at(kubectl, file, [&target.workload])?;
     let activity = &format!("{}: saving to {}", target.workload.reference(), file.display());
     let download = Download { file: backup.file(), reserve, activity };
     let omissions = match volume {
-        Some(volume) => save_state(&target, &volume, transfer, download, file)?,
+        Some(volume) => state::save(&target, &volume, transfer, download, file)?,
         None => store::save(&target, download).map(|()| Vec::new())?,
     };
     let bytes = backup.finish()?;
@@ -86,52 +84,4 @@ pub(super) fn run(kubectl: &Kubectl, Args { transfer, file, force, space, fleet 
         output::note(&output::line(&format!("warning: {omission}")));
     }
     target.say(&format!("saved to {} ({bytes} bytes)", file.display()))
-}
-
-/// Saves the state volume, and fails if the archive is no full replacement for `file`. Returns warnings about what
-/// `backup state` never saves.
-fn save_state(
-    target: &Target,
-    volume: &VolumePod,
-    transfer: &Transfer,
-    archive: Download<'_>,
-    file: &Path,
-) -> Result<Vec<String>> {
-    let (limit, is_stopped) = (transfer.limit(), target.pod.is_none() && transfer.max_mib.is_none());
-    let flags: &[&str] = if is_stopped { &[&limit, "--stopped"] } else { &[&limit] };
-    let report = volume.export(0, flags, archive)?;
-    ensure!(!is_stopped || target.now()?.pod.is_none(), "its pod started during the copy: try again");
-    check_state(target, &report, file).context("nothing was saved")?;
-    let mut omissions: Vec<_> =
-        report.skipped.iter().map(|wallet| format!("the archive leaves out {wallet}")).collect();
-    let claims = storage::template_claims(&target.workload).into_values();
-    omissions.extend(claims.map(|claim| format!("the archive lacks the PVC `{claim}`: use `backup all`")));
-    Ok(omissions)
-}
-
-/// Fails if the new archive lacks data of the volume, or if the volume has lost data that `file` contains.
-fn check_state(target: &Target, report: &ExportReport, file: &Path) -> Result<()> {
-    let missing: Vec<_> = report.skipped.iter().filter(|one| one.reason != Reason::Key).collect();
-    if let Some(first) = missing.first() {
-        let fix = match first.reason {
-            Reason::TooLarge => "remove --max-mib".into(),
-            Reason::Busy | Reason::InUse => {
-                format!("run `kubectl mycelium stop {}` first", target.workload.reference())
-            }
-            _ => "make it readable".into(),
-        };
-        bail!("there is no usable copy of {}: {fix}, or add it to spec.state.exclude", describe(missing));
-    }
-    let claim = storage::data_claims(target)?.remove(DATA_VOLUME);
-    if report.data_files.is_empty() {
-        const EMPTY: &str = "the volume contains no data: check that state.path is where the validator writes";
-        // The validator soon writes fresh scores, which the next backup could not tell from the lost ones.
-        if let Some(claim) = claim.filter(|_| file.exists()) {
-            storage::mark_empty(target, &claim).context(EMPTY)?;
-        }
-        bail!(EMPTY);
-    }
-    let Some(claim) = claim else { return Ok(()) };
-    let claim: PersistentVolumeClaim = target.kubectl.get(&[&format!("persistentvolumeclaim/{claim}")])?;
-    backup::check_replacement(file, &claim.metadata, report, &storage::settings(&target.workload).exclude)
 }

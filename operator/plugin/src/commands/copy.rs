@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Result, anyhow};
 
-use crate::cluster::first_start;
 use crate::cluster::kubectl::Kubectl;
 use crate::cluster::space::Space;
+use crate::cluster::target::Target;
 use crate::cluster::wait::Timeout;
 use crate::migrate::copy::{Cause, CopyError, Omission, Pass, Request, copy};
 use crate::output::{self, shell};
@@ -70,7 +70,7 @@ pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
         may_merge: args.merge,
         space: args.space,
     };
-    let target = first_start::find_held(kubectl, &args.name)?;
+    let target = Target::find_for_hold(kubectl, &args.name, &args.timeout)?;
     let report = copy(&target, &request, io::stdin().lock(), &args.timeout).map_err(|error| match error {
         CopyError::DiskFull(full) => full.with_flag(),
         CopyError::UsedVolume(_) => anyhow!(

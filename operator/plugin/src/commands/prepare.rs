@@ -2,9 +2,9 @@
 
 use anyhow::Result;
 
-use crate::cluster::first_start;
 use crate::cluster::kubectl::Kubectl;
 use crate::cluster::space::{DiskFull, Space};
+use crate::cluster::target::Target;
 use crate::cluster::wait::Timeout;
 use crate::migrate::prepare::{load_check, prepare};
 
@@ -28,7 +28,7 @@ pub(crate) struct Args {
 }
 
 pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
-    let target = first_start::find_held(kubectl, &args.name)?;
+    let target = Target::find_for_hold(kubectl, &args.name, &args.timeout)?;
     prepare(&target, &args.check, args.space, &args.timeout).map_err(|error| match error.downcast::<DiskFull>() {
         Ok(full) => full.with_flag(),
         Err(error) => error,

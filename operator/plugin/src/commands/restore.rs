@@ -1,39 +1,30 @@
 //! `restore`: streams a local file into a workload's state volume or into the store.
 
-use std::fs::File;
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
 
-use anyhow::{Context as _, Result, bail, ensure};
-use crds::v1alpha1::conditions::UP_TO_DATE;
-use crds::v1alpha1::files::DATA_VOLUME;
-use flate2::read::MultiGzDecoder;
-use serde_json::json;
-use sidecar_data::{INTERNAL, SOURCE, for_each_tar_entry};
+use anyhow::{Result, bail, ensure};
 
 use crate::backup::flags::Transfer;
+use crate::backup::restore_state::{self, Origin, has_files, open};
 use crate::backup::{self, store};
 use crate::cluster::kubectl::Kubectl;
-use crate::cluster::pod_spec::{spec, state_volume};
-use crate::cluster::suspension::{PAUSED, STOPPED};
 use crate::cluster::target::Target;
-use crate::cluster::{first_start, state_gate, storage};
 use crate::help::heading;
-use crate::output;
-use crate::volume::pod::VolumePod;
-use crate::volume::transfer::{Data, upload};
+use crate::volume::transfer::Data;
 
 /// Restore the whole fleet, one validator's or miner's data, or a store.
 ///
 /// If the backup is corrupt, the command fails without changing anything.
 ///
 /// `restore all` verifies the backup, shows a plan, and recreates all validators and miners, or only those that you
-/// name. They remain suspended until you run the command again with --old-server-is-off. Each then starts with the git
-/// commit or image that wrote its data.
+/// name. Each starts with the git commit or image that wrote its data. If the backup comes from another cluster, they
+/// remain suspended until you run the command again with --old-server-is-off. A deleted validator or miner that has left
+/// its volumes gets them back unchanged, unless you pass --replace.
 ///
 /// `restore state` stops the validator or miner, replaces the directories contained in the archive, and starts it
 /// again. FILE can be any .tar.gz archive of a directory. If an imported validator or miner is still waiting for its
-/// data, the restore triggers the first start, and the archive must not contain a wallet key.
+/// data, the restore triggers the first start, and the archive must not contain a wallet key. After an
+/// interruption, the validator or miner stays stopped until you repeat the command.
 ///
 /// `restore store` restores a snapshot while all validators keep running.
 #[derive(clap::Args)]
@@ -41,7 +32,7 @@ use crate::volume::transfer::{Data, upload};
        kubectl mycelium restore state|store [OPTIONS] <NAME> <FILE>
        kubectl mycelium restore state [OPTIONS] <NAME> --from <SET>")]
 #[command(after_help = "Examples:
-  # Recreate all validators and miners without starting them
+  # On a new server, recreate all validators and miners without starting them
   kubectl mycelium restore all ~/mycelium-backup
 
   # Start them once the old server is off
@@ -76,13 +67,6 @@ pub(crate) struct Args {
     fleet: backup::RestoreFlags,
 }
 
-/// The source of the files for `restore state`.
-#[derive(Clone, Copy)]
-enum Origin<'a> {
-    Archive(&'a Path),
-    Set(&'a str),
-}
-
 pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
     let transfer = &args.transfer;
     ensure!(args.from.is_none() || transfer.data == Data::State, "--from only works with `restore state`: remove it");
@@ -94,12 +78,11 @@ pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
     if let Some(flag) = args.fleet.first_given() {
         bail!("{flag} only works with `restore all`: remove it");
     }
+    let state = |origin| restore_state::run(kubectl, transfer, origin, args.replace, &args.not_a_key);
     let file = match (&args.operands[..], &args.from) {
         ([file], None) => file,
         ([], Some(set)) => {
-            let target = Target::find(kubectl, &transfer.name)?;
-            state(&target, Origin::Set(set), args)?;
-            return target.say(&format!(
+            return state(Origin::Set(set))?.say(&format!(
                 "restored from the set `{set}`, and its previous files are saved in the set `before-restore`"
             ));
         }
@@ -112,101 +95,14 @@ pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
         "`{name}` is damaged, incomplete, or not a backup of this kind: `state` takes a .tar.gz, \
          and `store` a snapshot"
     );
-    let target = Target::find(kubectl, &transfer.name)?;
     if transfer.data == Data::State {
         ensure!(
             has_files(open(file)?)?,
             "`{name}` has no files, so it would only empty the volume: name another archive"
         );
-        state(&target, Origin::Archive(file), args)?;
-    } else {
-        store::restore(&target, open(file)?, args.replace)?;
+        return state(Origin::Archive(file))?.say(&format!("restored from {name}"));
     }
+    let target = Target::find(kubectl, &transfer.name)?;
+    store::restore(&target, open(file)?, args.replace)?;
     target.say(&format!("restored from {name}"))
-}
-
-fn state(target: &Target, origin: Origin<'_>, args: &Args) -> Result<()> {
-    let timeout = &args.transfer.timeout;
-    let is_first = state_gate::is_closed(&target.kubectl, &target.workload)?;
-    let mut target = target.clone();
-    if is_first && let Origin::Archive(file) = origin {
-        first_start::refuse_keys(open(file)?, &args.not_a_key)?;
-        // A suspended workload would never get a pod.
-        if !target.workload.is_suspended() {
-            target = first_start::until_scheduled(&target, timeout)?;
-        }
-    }
-    if is_first || !target.workload.is_suspended() {
-        target.check_managed()?;
-        target.check_hotkey_is_settled()?;
-    }
-    let volume = VolumePod::start(&target, timeout)?;
-    let limit = args.transfer.limit();
-    let import = |flags: &[&str]| match origin {
-        Origin::Archive(file) => {
-            let command = with_replace(&[&["import", limit.as_str()], flags].concat(), args.replace);
-            let verb = if flags.is_empty() { "restoring" } else { "checking" };
-            let activity = format!("{}: {verb} {}", target.workload.reference(), file.display());
-            upload(open(file)?, &activity, |input| volume.state(&command, Some(input), Stdio::null()))
-        }
-        Origin::Set(set) => volume.state(&[&["restore-set", "--set", set], flags].concat(), None, Stdio::null()),
-    };
-    import(&["--dry-run"])?;
-    let claim = storage::data_claims(&target)?.remove(DATA_VOLUME);
-    let replace = || -> Result<()> {
-        target.until_stopped(timeout)?;
-        import(&[])?;
-        // Only mark the PVC for an archive. A saved set comes from the same volume, so it cannot contain an earlier
-        // PVC's data.
-        if let (Origin::Archive(_), Some(claim)) = (origin, &claim) {
-            storage::mark_filled(&target, claim);
-        }
-        Ok(())
-    };
-
-    let name = target.workload.reference();
-    if target.workload.is_suspended() {
-        output::note(&format!("{name} stays suspended: `kubectl mycelium start {name}` resumes it"));
-        return replace();
-    }
-    output::note(&format!(
-        "suspending {name}. If you interrupt this command, run `kubectl mycelium start {name} --force`"
-    ));
-    let annotations = json!({ STOPPED: null, PAUSED: null });
-    target.patch_workload(&json!({ "metadata": { "annotations": annotations }, "spec": { "suspend": true } }))?;
-    let mut imported = replace();
-    if is_first && imported.is_ok() {
-        imported = first_start::allow(&target);
-    }
-    let resumed = target.patch_workload(&json!({ "spec": { "suspend": null } }));
-    drop(volume);
-    resumed.with_context(|| format!("{name} is still suspended: run `kubectl mycelium start {name} --force`"))?;
-    imported?;
-    output::note("the files are restored");
-    let pod = target.until_ready(timeout, UP_TO_DATE, |_, pod| Ok(target.is_other(pod)))?;
-    ensure!(
-        target.pod.is_none() || state_volume(spec(&pod)?) == state_volume(spec(target.pod()?)?),
-        "a failover switched the pod to another volume during the restore: run the command again"
-    );
-    Ok(())
-}
-
-/// Returns whether an archive contains a file that a restore would write.
-fn has_files(archive: File) -> Result<bool> {
-    let mut found = false;
-    for_each_tar_entry(MultiGzDecoder::new(archive), |entry| {
-        let name = entry.path()?;
-        let path = name.strip_prefix(".").unwrap_or(&name);
-        found |= !entry.header().entry_type().is_dir() && (!path.starts_with(INTERNAL) || path.starts_with(SOURCE));
-        anyhow::Ok(())
-    })?;
-    Ok(found)
-}
-
-fn open(file: &Path) -> Result<File> {
-    File::open(file).with_context(|| format!("cannot read `{}`", file.display()))
-}
-
-fn with_replace<'a>(words: &[&'a str], replace: bool) -> Vec<&'a str> {
-    words.iter().copied().chain(replace.then_some("--replace")).collect()
 }

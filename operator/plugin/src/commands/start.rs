@@ -1,15 +1,13 @@
 //! `start`: resumes a stopped workload, or lets an imported one that is waiting for its data run for the first time.
 
-use anyhow::{Result, anyhow, ensure};
+use anyhow::Result;
 use crds::v1alpha1::conditions::READY;
-use serde_json::json;
 
 use crate::cluster::kubectl::Kubectl;
-use crate::cluster::state_gate;
-use crate::cluster::suspension::{self, Suspension};
+use crate::cluster::start::{self, Started};
 use crate::cluster::target::Target;
 use crate::cluster::wait::Wait;
-use crate::migrate::first_start::{check, open_gate};
+use crate::migrate::first_start::refuse_taken_ports;
 use crate::output;
 
 /// Start a stopped validator or miner, or an imported one for the first time.
@@ -25,8 +23,8 @@ use crate::output;
 pub(crate) struct Args {
     /// Validator or miner, as NAME, validator/NAME or miner/NAME.
     name: String,
-    /// Start even if `stop` did not suspend it. For a first start, start even if no data was copied, a copy is
-    /// incomplete, or another process is listening on one of the pod's ports.
+    /// Start even if `stop` did not suspend it, or a restore is unfinished. For a first start, start even if no data was
+    /// copied, a copy is incomplete, or another process is listening on one of the pod's ports.
     #[arg(long)]
     force: bool,
     #[command(flatten)]
@@ -34,63 +32,21 @@ pub(crate) struct Args {
 }
 
 pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
-    let target = Target::find(kubectl, &args.name)?;
-    if let Some(suspension) = Suspension::read(&target)? {
-        return resume(&target, suspension, args);
-    }
-    target.check_managed()?;
-    if !state_gate::is_closed(kubectl, &target.workload)? {
-        return target.say("is not waiting for this command");
-    }
-    if !args.force {
-        check(&target, true).map_err(|refusal| anyhow!("{refusal}, or pass --force"))?;
-    }
-    open_gate(&target)?;
-    if args.wait.is_on {
-        target.until_ready(&args.wait.timeout, READY, |_, pod| Ok(target.is_other(pod)))?;
-    }
-    target.say("started")
-}
-
-fn resume(target: &Target, suspension: Suspension, args: &Args) -> Result<()> {
+    let target = Target::find_for_hold(kubectl, &args.name, &args.wait.timeout)?;
     target.check_not_paused()?;
-    let name = target.workload.reference();
-    if let Some((risk, advice)) = risk_of_resuming(suspension) {
-        ensure!(args.force, "{name} {risk}: {advice}, or pass --force to start it anyway");
-        output::note(&format!("warning: {name} {risk}"));
+    if !target.workload.is_suspended() {
+        target.check_managed()?;
     }
-    let annotations = suspension::without_reasons();
-    target.patch_workload(&json!({ "metadata": { "annotations": annotations }, "spec": { "suspend": null } }))?;
-
-    // The checks before a first start need a pod, so that start takes another command.
-    if state_gate::is_closed(&target.kubectl, &target.workload)? {
-        return target.say("resumed, and is waiting for its data: run `copy`, and then `start` again");
+    let (started, risks) = start::start(&target, args.force, || refuse_taken_ports(&target))?;
+    for risk in risks {
+        output::note(&format!("warning: {risk}"));
     }
-    if args.wait.is_on {
-        target.until_ready(&args.wait.timeout, READY, |_, _| Ok(true))?;
-    }
-    target.say("started")
-}
-
-/// Returns what could go wrong if the workload is resumed and what to do instead, or `None` if resuming is safe.
-fn risk_of_resuming(suspension: Suspension) -> Option<(&'static str, &'static str)> {
-    match suspension {
-        Suspension::Stop => None,
-        Suspension::Backup => {
-            Some(("was suspended by a backup, which may still be copying its data", "wait for the backup"))
+    match started {
+        Started::Already => target.say("is not waiting for this command"),
+        Started::AwaitsData => target.say("resumed, and is waiting for its data: run `copy`, and then `start` again"),
+        Started::Now if args.wait.is_on && target.until_released(&args.wait.timeout, READY)?.is_none() => {
+            target.say("resumed, but does not run yet")
         }
-        Suspension::RevertedMigration => Some((
-            "was suspended when its migration was reverted, so the old process may be running with the same hotkey",
-            "run `kubectl mycelium adopt` to migrate it again with its newest data",
-        )),
-        Suspension::Restore => Some((
-            "was restored from a backup, so the old server may be running with the same hotkey, \
-             and the store is not restored yet",
-            "turn that server off, and repeat `restore all` with --old-server-is-off",
-        )),
-        Suspension::Other => Some((
-            "was not suspended by `stop`, so another copy may be running with the same hotkey",
-            "find out why spec.suspend is set",
-        )),
+        Started::Now => target.say("started"),
     }
 }

@@ -246,9 +246,19 @@ impl Release {
         }
     }
 
-    pub(super) fn version_check(&self, allows_downgrade: bool) -> Check {
+    /// Returns the installed version, and that of this plugin.
+    fn versions(&self) -> (Option<Version>, Version) {
         let installed = self.last.as_ref().and_then(|last| Version::parse(&last.app_version).ok());
-        let own = Version::parse(super::VERSION).expect("cargo checks the version of a package");
+        (installed, Version::parse(super::VERSION).expect("cargo checks the version of a package"))
+    }
+
+    pub(super) fn is_downgrade(&self) -> bool {
+        let (installed, own) = self.versions();
+        installed.is_some_and(|installed| own < installed)
+    }
+
+    pub(super) fn version_check(&self, allows_downgrade: bool) -> Check {
+        let (installed, own) = self.versions();
         compare_versions(installed.as_ref(), &own, allows_downgrade)
     }
 }

@@ -70,7 +70,7 @@ fn problem(workload: &Workload, pods: &[Pod], records: &[ConfigMap]) -> Option<S
     }
     let fix = if workload.is_suspended() {
         format!(
-            "run `kubectl mycelium start {target}`, or remove spec.suspend if your manifest sets it. \
+            "remove spec.suspend, with `kubectl edit {target}` or in your manifest. \
              If its hotkey runs elsewhere, back it up and delete it instead"
         )
     } else {

@@ -18,8 +18,6 @@ use std::thread;
 use anyhow::{Context as _, Result, ensure};
 use crds::v1alpha1::source::{HOME, WORK_TREE};
 use k8s_openapi::api::core::v1::{Container, PersistentVolumeClaim};
-use serde_json::{Value, json};
-use sha2::{Digest as _, Sha256};
 
 use self::archive::Packer;
 pub(super) use self::destination::destination;
@@ -28,15 +26,15 @@ use self::destination::{path_in_pod, volume_roots};
 pub(crate) use self::report::{Cause, Omission, Report};
 use self::rules::Rules;
 pub(crate) use self::rules::{Pass, is_package_metadata};
-use super::prepare;
-use crate::cluster::first_start::{self, COPIED, COPYING};
+use super::{first_start, prepare};
 use crate::cluster::pod_spec::{self, state_volume};
 use crate::cluster::space::{DiskFull, Space};
-use crate::cluster::storage;
 use crate::cluster::target::Target;
 use crate::cluster::wait::Timeout;
 use crate::output;
 use crate::progress;
+use crate::volume::Arrival;
+use crate::volume::pod::{Purpose, VolumePod};
 
 /// The parameters of one copy. Both `copy` and `adopt` use them.
 #[derive(Default)]
@@ -90,24 +88,21 @@ pub(crate) fn scan(request: &Request, runs_from_git: bool, input: impl Read) -> 
     }
 }
 
-/// Copies files to the volumes of `target`, which must come from [`first_start::find_held`].
+/// Copies files to the volumes of `target`, which must be waiting for its data.
 pub(crate) fn copy(
     target: &Target,
     request: &Request,
     mut input: impl BufRead,
     timeout: &Timeout,
 ) -> Result<Report, CopyError> {
-    let key = format!("{COPYING}{:.16x}", Sha256::digest(&request.to));
-    let annotate = |annotations: Value| target.patch_workload(&json!({ "metadata": { "annotations": annotations } }));
-    // Mark the copy as unfinished, so that `start` refuses to run even if a script ignores a failed copy.
-    annotate(json!({ &key: request.to }))?;
+    let arrival = Arrival::begin(target, Some(&request.to))?;
     let scheduled = first_start::until_scheduled(target, timeout)?;
     let is_file = request.from.as_deref().is_some_and(Path::is_file);
     let place = match destination(pod_spec::spec(scheduled.pod()?)?, &request.to, &request.excluded, is_file) {
         Ok(found) => found,
-        // Remove the annotation here, because a retry with this invalid path could never succeed and remove it.
+        // A retry with this invalid path could never succeed, so the copy must not stay marked as incomplete.
         Err(error) => {
-            annotate(json!({ &key: null }))?;
+            arrival.finish(false)?;
             return Err(error.into());
         }
     };
@@ -117,9 +112,9 @@ pub(crate) fn copy(
             output::note(&output::line(&format!("note: nothing is copied to {}: the input is empty", request.to)));
         }
         Err(error) if request.is_optional => output::note(&format!("note: nothing is copied: {error:#}")),
-        from => report = send(&scheduled, from?.as_deref(), input, &place, request, timeout)?,
+        from => report = send(&arrival, &scheduled, from?.as_deref(), input, &place, request, timeout)?,
     }
-    annotate(json!({ &key: null, COPIED: "true" }))?;
+    arrival.finish(true)?;
     Ok(report)
 }
 
@@ -134,6 +129,7 @@ impl Request {
 }
 
 fn send(
+    arrival: &Arrival<'_, Target>,
     target: &Target,
     from: Option<&Path>,
     input: impl Read,
@@ -163,12 +159,22 @@ fn send(
     }
 
     let steps = if request.is_prepared { Vec::new() } else { prepare::installation(pod) };
-    let volumes =
-        prepare::run_pod(target, &prepare::manifest(pod, &BTreeSet::new(), container.clone(), steps), timeout)?;
-    rules.progress = progress::copy(&format!("{}: copying {}", target.workload.reference(), request.to), total_bytes);
+    let spec = prepare::manifest(pod, &BTreeSet::new(), container.clone(), steps);
+    let start = || VolumePod::start(target, Purpose::Write, &spec, timeout);
+    let report = arrival.write(timeout, start, |volumes| {
+        let activity = format!("{}: copying {}", target.workload.reference(), request.to);
+        rules.progress = progress::copy(&activity, total_bytes);
+        stream(volumes, from, input, to, rules)
+    })?;
+    target.say(&format!("received the data in {} (files: {}, bytes: {})", request.to, report.files, report.bytes))?;
+    Ok(report)
+}
+
+/// Packs the files into a pipe, from which the temporary pod extracts them.
+fn stream(volumes: &VolumePod, from: Option<&Path>, input: impl Read, to: &Path, rules: Rules) -> Result<Report> {
     let (reader, writer) = io::pipe().context("cannot create a pipe")?;
     let (packed, unpacked) = thread::scope(|scope| {
-        let unpacking = scope.spawn(|| volumes.state(&["unpack"], Some(reader.into()), Stdio::null()));
+        let unpacking = scope.spawn(|| volumes.state(&["import", "--merge"], Some(reader.into()), Stdio::null()));
         let archive = Packer::new(Some(writer), to, rules);
         let packed = match from {
             Some(path) => archive.pack_local(path),
@@ -183,13 +189,7 @@ fn send(
     if packed.as_ref().err().is_none_or(is_result) {
         unpacked?;
     }
-    let report = packed?;
-    let claims = storage::claims(pod.clone());
-    for claim in pod_spec::mounts(container).filter_map(|mount| claims.get(&mount.name)).collect::<BTreeSet<_>>() {
-        storage::mark_filled(target, claim);
-    }
-    target.say(&format!("received the data in {} (files: {}, bytes: {})", request.to, report.files, report.bytes))?;
-    Ok(report)
+    packed
 }
 
 fn is_clone(from: &Path, to: &Path) -> bool {
@@ -205,8 +205,8 @@ fn source(from: Option<&Path>, input: &mut impl BufRead) -> Result<Option<PathBu
     from.canonicalize().map(Some).with_context(|| format!("cannot read `{}`", from.display()))
 }
 
-/// Fails if the PVC is older than the workload. A workload that was deleted and applied again waits for its data again,
-/// although its volumes contain newer data than the old host.
+/// Fails if the PVC is older than the workload. It then has the files of an earlier workload, which may be newer
+/// than those on the old host, or would mix with them.
 fn refuse_used_volume(target: &Target, name: &str) -> Result<(), CopyError> {
     let claim: PersistentVolumeClaim = target.kubectl.get(&["persistentvolumeclaim", name])?;
     if claim.metadata.creation_timestamp < target.workload.metadata.creation_timestamp {

@@ -9,7 +9,8 @@ use sidecar_data::SetSummary;
 
 use crate::cluster::target::Target;
 use crate::cluster::wait::Timeout;
-use crate::volume::pod::VolumePod;
+use crate::volume;
+use crate::volume::pod::{Purpose, VolumePod};
 
 /// The timeout for starting the pod that lists the saved file sets. It is short, so that `history` still answers when
 /// the volume's Kubernetes node is down.
@@ -17,7 +18,8 @@ const LIST_TIMEOUT: Timeout = Timeout::new(Duration::from_secs(30));
 
 /// Lists the file sets saved on the state volume, oldest first.
 pub(crate) fn saved_sets(target: &Target) -> Result<Vec<SetSummary>> {
-    VolumePod::start(target, &LIST_TIMEOUT)?.sets()
+    let pod = VolumePod::of_state(target, Purpose::History, &LIST_TIMEOUT)?;
+    volume::read(target, || pod.sets())
 }
 
 /// Returns the init container's message about what it did with the files before the program started.

@@ -5,69 +5,84 @@
 
 use std::process::Stdio;
 
-use anyhow::{Context as _, Result};
-use crds::v1alpha1::files::DATA_VOLUME as VOLUME;
-use k8s_openapi::api::core::v1::{
-    Affinity, Capabilities, Container, EmptyDirVolumeSource, EnvVar, Pod, PodSpec, ResourceRequirements,
-    SecurityContext, Volume,
-};
-use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
+use anyhow::{Context as _, Result, bail};
+use crds::v1alpha1::files::DATA_VOLUME;
+use crds::v1alpha1::hold::FILES_OF;
+use k8s_openapi::api::core::v1::{Pod, PodSpec};
 use serde_json::json;
-use sidecar_data::{ExportReport, SetSummary, Settings};
+use sidecar_data::{ExportReport, SetSummary};
 use sidecar_util::random;
 
+use super::manifest::{self, DIRECTORY, container_name};
 use super::transfer::{Data, Download};
 use crate::cluster::kubectl::Kubectl;
-use crate::cluster::pod_spec::{containers, mount, mounts, state_volume};
+use crate::cluster::pod_spec::state_volume;
 use crate::cluster::sidecar::{exec, exec_in};
 use crate::cluster::storage;
-use crate::cluster::target::{Target, fault};
+use crate::cluster::target::Target;
 use crate::cluster::wait::{Progress, Timeout};
 use crate::output;
 
-pub(crate) const DIRECTORY: &str = "/var/lib/mycelium-state";
-/// The maximum lifetime of the temporary pod, in case the plugin is killed before it can delete the pod.
-const LIFETIME_SECONDS: i64 = 3600;
-/// The maximum lifetime of a pod that transfers an archive, which can have any size.
-const TRANSFER_SECONDS: i64 = 86_400;
-/// The memory limit of each container in the temporary pod. It is enough for the names of a few million files,
-/// and file contents are streamed.
-const MEMORY_MIB: u32 = 1024;
-/// The name of the `emptyDir` volume in which large SQLite databases are buffered.
-const BUFFER: &str = "mycelium-buffer";
-/// Label on the temporary pod that says whose volumes it mounts. Its value is the name of the workload's own pod.
-pub(crate) const FILES_OF: &str = "mycelium.network/files-of";
+/// Label with the [`Purpose`] of a temporary pod.
+const PURPOSE: &str = "mycelium.network/purpose";
+
+/// What a temporary pod is for. A new pod replaces the one with the same purpose, which a killed command may have left.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    FleetBackup,
+    Archive,
+    History,
+    ImageCheck,
+    Revert,
+    /// These pods are only removed under a hold, so that a command that fails its checks does not end a running restore.
+    Write,
+}
+
+/// An init container of a temporary pod has failed.
+#[derive(Debug, thiserror::Error)]
+#[error("`{name}` has failed:\n{message}")]
+pub(crate) struct StepFailed {
+    pub(crate) name: String,
+    message: String,
+}
 
 /// A handle to the temporary pod. Dropping it deletes the pod.
 pub(crate) struct VolumePod {
     kubectl: Kubectl,
-    name: String,
+    pub(crate) name: String,
     /// The workload's name, which messages show because the user does not know the temporary pod.
     owner: String,
 }
 
 impl VolumePod {
     /// Starts a pod that mounts the `spec.state` volume.
-    pub(crate) fn start(target: &Target, timeout: &Timeout) -> Result<Self> {
-        let name = format!("mycelium-files-{:08x}", random::value::<u32>());
+    pub(crate) fn of_state(target: &Target, purpose: Purpose, timeout: &Timeout) -> Result<Self> {
         let pod = storage::model_pod(target)?;
         state_volume(&pod).context("the pod has no spec.state volume: add that field, or use `store` for the store")?;
-        let mut manifest = manifest(&pod, &[VOLUME], |_| storage::settings(&target.workload))?;
-        manifest.active_deadline_seconds = Some(TRANSFER_SECONDS);
-        let started = Self::create(target, name, &manifest)?;
-        started.until(timeout, |pod| {
-            let pending = fault(&pod)?.map(|fault| format!("its volume is being mounted: {fault}"));
-            Ok(pending.map_or(Progress::Done(()), Progress::Pending))
-        })?;
+        let spec = manifest::of_volumes(&pod, &[DATA_VOLUME], |_| storage::settings(&target.workload))?;
+        Self::start(target, purpose, &spec, timeout)
+    }
+
+    /// Creates a pod, and waits until its init containers have finished and its other containers have started.
+    pub(crate) fn start(target: &Target, purpose: Purpose, spec: &PodSpec, timeout: &Timeout) -> Result<Self> {
+        let started = Self::create(target, purpose, spec)?;
+        started.until(timeout, |pod| progress(target, pod))?;
         Ok(started)
     }
 
-    pub(crate) fn create(target: &Target, name: String, spec: &PodSpec) -> Result<Self> {
+    pub(crate) fn create(target: &Target, purpose: Purpose, spec: &PodSpec) -> Result<Self> {
+        let (files_of, label) = (target.object_name(), format!("{purpose:?}"));
+        if purpose != Purpose::Write {
+            let selector = format!("--selector={FILES_OF}={files_of},{PURPOSE}={label}");
+            target.kubectl.run(&["delete", "pods", &selector, "--wait=false", "--ignore-not-found"])?;
+        }
         let labels = json!({
             "app.kubernetes.io/name": "mycelium",
             "app.kubernetes.io/component": "files",
-            FILES_OF: target.object_name(),
+            FILES_OF: files_of,
+            PURPOSE: label,
         });
+        let name = format!("mycelium-files-{:08x}", random::value::<u32>());
         let metadata = json!({ "name": name, "labels": labels });
         target.create_owned(json!({ "apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec }))?;
         Ok(Self { kubectl: target.kubectl.clone(), name, owner: target.workload.reference() })
@@ -87,7 +102,7 @@ impl VolumePod {
         exec(&self.kubectl, &self.name, &[&["state"], args, &["--dir", DIRECTORY]].concat(), input, result)
     }
 
-    /// Runs a `mycelium-sidecar state` command on the volume at this index in [`manifest`]. Returns the command's
+    /// Runs a `mycelium-sidecar state` command on the volume at this index in [`manifest::of_volumes`]. Returns the command's
     /// standard error.
     pub(crate) fn state_at(&self, volume: usize, args: &[&str], input: Option<Stdio>, result: Stdio) -> Result<String> {
         let args = [&["state"], args, &["--dir", DIRECTORY]].concat();
@@ -118,128 +133,41 @@ impl Drop for VolumePod {
     }
 }
 
-fn container_name(volume: usize) -> String {
-    if volume == 0 { "sidecar".into() } else { format!("sidecar-{volume}") }
-}
-
-/// Builds a pod spec that mounts the given volumes of `pod`. Each volume gets its own container, because the files on
-/// different volumes can belong to different users.
-pub(crate) fn manifest(pod: &PodSpec, volumes: &[&str], settings: impl Fn(&str) -> Settings) -> Result<PodSpec> {
-    let mut made = beside(pod);
-    for (position, volume) in volumes.iter().enumerate() {
-        // Escape `$`, because the kubelet expands `$(NAME)` in environment variables.
-        let settings = serde_json::to_string(&settings(volume))?.replace('$', "$$");
-        let variable = EnvVar { name: Settings::VARIABLE.into(), value: Some(settings), value_from: None };
-        made.containers.push(Container {
-            name: container_name(position),
-            volume_mounts: Some(vec![mount(volume, DIRECTORY), mount(BUFFER, "/tmp")]),
-            env: Some(vec![variable]),
-            ..reader_of(pod, volume)?
-        });
+fn progress(target: &Target, pod: Pod) -> Result<Progress<()>> {
+    // The pod for a copy does not pull images and rarely has anything left to install, so its steps are not shown.
+    let is_preparation =
+        pod.spec.is_some_and(|spec| spec.containers.iter().any(|one| one.name.starts_with("download-")));
+    let status = pod.status.unwrap_or_default();
+    let starting =
+        || if is_preparation { "its images are being downloaded" } else { "its volumes are being mounted" }.to_owned();
+    for step in status.init_container_statuses.into_iter().flatten() {
+        let state = step.state.unwrap_or_default();
+        match state.terminated {
+            Some(ended) if ended.exit_code == 0 => {}
+            Some(ended) => {
+                let message = ended.message.or(ended.reason).unwrap_or_default().trim().into();
+                bail!(StepFailed { name: step.name, message })
+            }
+            None => {
+                let log = if is_preparation {
+                    let selector = format!("{}={}", FILES_OF, target.object_name());
+                    format!("`kubectl logs -f -l {selector} -c {}` shows the installation", step.name)
+                } else {
+                    starting()
+                };
+                return Ok(Progress::Pending(state.waiting.and_then(|waiting| waiting.message).unwrap_or(log)));
+            }
+        }
     }
-    let claims = pod.volumes.iter().flatten().filter(|one| volumes.contains(&&*one.name)).cloned();
-    let buffer = Volume { name: BUFFER.into(), empty_dir: Some(EmptyDirVolumeSource::default()), ..Volume::default() };
-    made.volumes = Some(claims.chain([buffer]).collect());
-    if made.node_name.is_none() {
-        let node_affinity = pod.affinity.clone().and_then(|affinity| affinity.node_affinity);
-        made.affinity = Some(Affinity { node_affinity, ..Affinity::default() });
-        made.node_selector.clone_from(&pod.node_selector);
+    if status.phase.as_deref() == Some("Failed") {
+        bail!("the temporary pod has failed: {}", status.message.or(status.reason).unwrap_or_default());
     }
-    Ok(made)
-}
-
-/// Returns an idle sidecar container that runs as a user who can read the volume.
-pub(crate) fn reader_of(pod: &PodSpec, volume: &str) -> Result<Container> {
-    let sidecar_as = |user: Option<&SecurityContext>| idle_sidecar(pod, user);
-    let users = containers(pod).filter(|one| mounts(one).any(|mount| mount.name == volume));
-    let mut readers = users.map(|one| sidecar_as(one.security_context.as_ref())).collect::<Result<Vec<_>>>()?;
-    // The state volume belongs to the first container that mounts it. Other PVCs need root if several users share them.
-    readers.dedup_by(|one, other| volume == VOLUME || user_of(one) == user_of(other));
-    match readers.len() {
-        0 => sidecar_as(None),
-        1 => Ok(readers.remove(0)),
-        _ => sidecar_as(Some(&SecurityContext { run_as_user: Some(0), ..SecurityContext::default() })),
-    }
-}
-
-fn user_of(container: &Container) -> Option<i64> {
-    container.security_context.as_ref()?.run_as_user
-}
-
-/// Returns a pod spec without containers or volumes that runs on the same Kubernetes node as `pod`, because most
-/// volumes can only be mounted on one Kubernetes node at a time.
-pub(crate) fn beside(pod: &PodSpec) -> PodSpec {
-    PodSpec {
-        node_name: pod.node_name.clone(),
-        restart_policy: Some("Never".into()),
-        active_deadline_seconds: Some(LIFETIME_SECONDS),
-        automount_service_account_token: Some(false),
-        security_context: pod.security_context.clone(),
-        tolerations: pod.tolerations.clone(),
-        image_pull_secrets: pod.image_pull_secrets.clone(),
-        ..PodSpec::default()
-    }
-}
-
-/// Returns a container that runs the sidecar image as the user of `program`, and waits for commands.
-pub(crate) fn idle_sidecar(pod: &PodSpec, program: Option<&SecurityContext>) -> Result<Container> {
-    let sidecar = containers(pod).find(|one| one.name == "sidecar").context("the pod has no sidecar")?;
-    let own = program.cloned().unwrap_or_default();
-    let of_pod = pod.security_context.clone().unwrap_or_default();
-
-    // The files belong to the program's user. If the template does not specify a user, only root can be relied on to
-    // read them.
-    let mut security = sidecar.security_context.clone().unwrap_or_default();
-    security.run_as_group = own.run_as_group.or(of_pod.run_as_group);
-    security.run_as_user = own.run_as_user.or(of_pod.run_as_user);
-    let may_be_root = match security.run_as_user {
-        Some(user) => user == 0,
-        None => own.run_as_non_root.or(of_pod.run_as_non_root) != Some(true),
+    let Some(containers) = status.container_statuses else {
+        let unscheduled = status.conditions.into_iter().flatten().find_map(|condition| condition.message);
+        return Ok(Progress::Pending(unscheduled.unwrap_or_else(starting)));
     };
-    if may_be_root {
-        security.run_as_user = Some(0);
-        security.run_as_non_root = Some(false);
-        let add = ["CHOWN", "DAC_OVERRIDE", "FOWNER"].map(String::from).into();
-        security.capabilities = Some(Capabilities { add: Some(add), drop: Some(vec!["ALL".into()]) });
-    }
-
-    let amount = |resource: &str, value: &str| (resource.to_owned(), Quantity(value.into()));
-    Ok(Container {
-        name: "sidecar".into(),
-        image: sidecar.image.clone(),
-        image_pull_policy: sidecar.image_pull_policy.clone(),
-        args: Some(vec!["idle".into()]),
-        security_context: Some(security),
-        resources: Some(ResourceRequirements {
-            requests: Some([amount("cpu", "10m"), amount("memory", "16Mi")].into()),
-            limits: Some([amount("memory", &format!("{MEMORY_MIB}Mi"))].into()),
-            claims: None,
-        }),
-        ..Container::default()
+    Ok(match containers.into_iter().find_map(|container| container.state?.waiting) {
+        Some(waiting) => Progress::Pending(waiting.message.unwrap_or_else(starting)),
+        None => Progress::Done(()),
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use serde_json::Value;
-
-    use super::*;
-
-    #[test]
-    fn pod_has_only_the_state_and_is_root_only_if_the_program_may_be() {
-        let user = |of_pod: Value, of_program: Value| {
-            let spec = json!({
-                "nodeName": "m", "securityContext": of_pod,
-                "volumes": [{ "name": "mycelium-hotkey" }, { "name": VOLUME }],
-                "initContainers": [{ "name": "sidecar", "securityContext": { "runAsUser": 65532 } }],
-                "containers": [{}, { "securityContext": of_program, "volumeMounts": [{ "name": VOLUME }] }],
-            });
-            let made = manifest(&serde_json::from_value(spec).unwrap(), &[VOLUME], |_| Settings::default()).unwrap();
-            assert_eq!(json!(made.volumes), json!([{ "name": VOLUME }, { "name": BUFFER, "emptyDir": {} }]));
-            user_of(&made.containers[0])
-        };
-        assert_eq!(user(json!({}), json!({})), Some(0));
-        assert_eq!(user(json!({ "runAsUser": 7 }), json!({ "runAsUser": 8 })), Some(8));
-        assert_eq!(user(json!({ "runAsNonRoot": true }), json!({})), None);
-    }
 }

@@ -3,7 +3,7 @@ use std::io;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use serde_json::{Value, json};
-use sidecar_data::Skipped;
+use sidecar_data::{Reason, Skipped};
 use tempfile::TempDir;
 
 use super::*;
@@ -26,15 +26,27 @@ fn claim(uid: &str) -> Found {
     Found { claim_uid: Some(uid.into()), ..Found::default() }
 }
 
-fn filled(uid: &str, time: &str) -> Found {
-    Found { filled_at: Some(time.into()), ..claim(uid) }
+/// A volume that a restore filled after night `night`.
+fn filled(uid: &str, night: i64) -> Found {
+    Found { filled_at: Some(Timestamp::from_millisecond(night * 1000 + 200).unwrap()), ..claim(uid) }
+}
+
+/// A volume whose origin record has the ID `id`, and was created after night `night`.
+fn recorded(uid: &str, id: &str, source: Source, night: u64) -> Found {
+    let mut origin = Origin::new(source);
+    origin.id = Some(id.into());
+    origin.time_ms = night * 1000 + 100;
+    let claim = ObjectMeta { uid: Some(uid.into()), ..ObjectMeta::default() };
+    Found::new(&claim, &ExportReport { origin: Some(origin), ..ExportReport::default() })
 }
 
 /// A volume that received a checkpoint after night `night`. The checkpoint has the changes up to night `files_night`.
 fn takeover(uid: &str, night: u64, files_night: u64, missing: &[&str]) -> Found {
     let missing = missing.iter().map(|path| Skipped::new(Path::new(path), 1, Reason::TooLarge)).collect();
     let takeover = Takeover { time_ms: night * 1000 + 500, files_time_ms: files_night * 1000, missing };
-    Found { takeovers: vec![takeover], ..claim(uid) }
+    let mut origin = Origin::new(Source::Checkpoint);
+    origin.add_takeover(takeover);
+    Found { origin: Some(origin), ..claim(uid) }
 }
 
 impl Nights {
@@ -66,15 +78,13 @@ impl Nights {
             }
             Ok(archive.into_inner()?.finish().map(drop)?)
         };
-        Volume {
-            archive: self.directory.add("volume", "tar.gz", write).unwrap().0,
+        let report = ExportReport {
             data_files: files.first().map(|_| (Area::State, files.len() as u64)).into_iter().collect(),
             // Misuse the size to record the night on which the archive was made.
             data_bytes: self.count.unsigned_abs(),
-            claim_uid: found.claim_uid.clone(),
-            filled_at: found.filled_at.clone(),
-            loss: None,
-        }
+            ..ExportReport::default()
+        };
+        found.to_volume(self.directory.add("volume", "tar.gz", write).unwrap().0, &report)
     }
 
     /// Runs the next backup, and returns the cause of each loss.
@@ -85,6 +95,7 @@ impl Nights {
     fn back_up_with_problems(&mut self, volumes: &[Content], problems: &[&str]) -> Vec<Cause> {
         self.count += 1;
         let mut saved = Saved {
+            cluster: None,
             time: Timestamp::from_second(self.count).unwrap(),
             network: "default".into(),
             is_suspended: false,
@@ -127,19 +138,17 @@ fn fresh_scores_on_a_new_pvc_never_replace_the_archive_and_other_volumes_are_sav
 #[test]
 fn emptied_volume_stays_lost_until_it_is_restored_again() {
     let mut nights = Nights::after(&[("a", claim("old"), SCORES)]);
-    assert_eq!(nights.back_up(&[("a", filled("old", "Monday"), &[])]), [Cause::Emptied]);
-    assert_eq!(nights.back_up(&[("a", filled("old", "Monday"), SCORES)]), [Cause::Emptied]);
+    assert_eq!(nights.back_up(&[("a", filled("old", 1), &[])]), [Cause::Emptied]);
+    assert_eq!(nights.back_up(&[("a", filled("old", 1), SCORES)]), [Cause::Emptied]);
     assert_eq!(nights.restored(), [1]);
-    assert_eq!(nights.back_up(&[("a", filled("old", "Friday"), SCORES)]), []);
+    assert_eq!(nights.back_up(&[("a", filled("old", 3), SCORES)]), []);
 }
 
 #[test]
 fn takeover_restore_and_rename_are_no_losses() {
-    for next in [
-        ("a", takeover("standby", 1, 1, &[]), SCORES),
-        ("a", filled("new", "Monday"), SCORES),
-        ("b", claim("old"), SCORES),
-    ] {
+    for next in
+        [("a", takeover("standby", 1, 1, &[]), SCORES), ("a", filled("new", 1), SCORES), ("b", claim("old"), SCORES)]
+    {
         assert_eq!(Nights::after(&[("a", claim("old"), SCORES)]).back_up(&[next]), []);
     }
     assert_eq!(Nights::after(&[("a", claim("old"), &[])]).back_up(&[("a", claim("new"), &[])]), []);
@@ -151,7 +160,7 @@ fn takeover_is_a_loss_if_the_archive_has_what_its_checkpoint_lacked() {
     let cases: [(&[&str], _, _); 8] = [
         (SCORES, takeover("standby", 1, 0, &[]), lost),
         (SCORES, takeover("old", 1, 0, &[]), lost),
-        (SCORES, Found { filled_at: Some("last year".into()), ..takeover("standby", 1, 0, &[]) }, lost),
+        (SCORES, Found { filled_at: Some(Timestamp::MIN), ..takeover("standby", 1, 0, &[]) }, lost),
         (&["scores", "db/a"], takeover("standby", 1, 1, &["db"]), lost),
         (&[".mycelium-state/source/home/db"], takeover("standby", 1, 1, &["/code/home"]), lost),
         // The PVC has not received a checkpoint since the archive was made.
@@ -172,7 +181,7 @@ fn takeover_is_a_loss_if_the_archive_has_what_its_checkpoint_lacked() {
 #[test]
 fn loss_in_a_takeover_ends_with_a_restore_or_a_pattern() {
     let standby = || takeover("standby", 1, 1, &["model"]);
-    for (exclude, then) in [(json!(["model"]), standby()), (json!([]), filled("standby", "Monday"))] {
+    for (exclude, then) in [(json!(["model"]), standby()), (json!([]), filled("standby", 1))] {
         let mut nights = Nights::after(&[("a", claim("old"), &["scores", "model"])]);
         assert_eq!(nights.back_up(&[("a", standby(), SCORES)]), [Cause::Takeover]);
         nights.workload["spec"]["state"] = json!({ "exclude": exclude });
@@ -224,4 +233,58 @@ fn pvc_that_is_newer_than_a_backup_of_version_1_was_replaced_unless_that_backup_
     assert_eq!(after_version_1(0, json!({})), []);
     assert_eq!(after_version_1(2, json!({})), [Cause::Replaced]);
     assert_eq!(after_version_1(2, json!({ RESTORED_FROM: "1970-01-01T00:00:01Z" })), []);
+}
+
+#[test]
+fn volume_that_was_wiped_and_refilled_stays_lost_until_it_is_restored() {
+    for source in [Source::Unknown, Source::FreshStart] {
+        let mut nights = Nights::after(&[("a", recorded("old", "first", Source::Archive, 0), SCORES)]);
+        for _ in 0..2 {
+            assert_eq!(nights.back_up(&[("a", recorded("old", "second", source, 1), SCORES)]), [Cause::Emptied]);
+        }
+        assert_eq!(nights.restored(), [1]);
+        assert_eq!(nights.back_up(&[("a", recorded("old", "third", Source::Archive, 3), SCORES)]), []);
+    }
+}
+
+#[test]
+fn other_origin_is_no_loss_after_a_restore_a_migration_or_a_takeover_and_neither_is_an_old_sidecar() {
+    for next in [
+        recorded("new", "second", Source::Archive, 1),
+        recorded("old", "second", Source::Migration, 1),
+        takeover("standby", 1, 1, &[]),
+        claim("old"),
+    ] {
+        let mut nights = Nights::after(&[("a", recorded("old", "first", Source::Unknown, 0), SCORES)]);
+        assert_eq!(nights.back_up(&[("a", next, SCORES)]), []);
+    }
+}
+
+#[test]
+fn first_record_after_a_backup_of_version_2_is_only_a_loss_if_the_volume_was_empty_since() {
+    for (source, night, expected) in
+        [(Source::Unknown, 1, &[][..]), (Source::FreshStart, 0, &[]), (Source::FreshStart, 1, &[Cause::Emptied])]
+    {
+        let mut nights = Nights::after(&[("a", claim("old"), SCORES)]);
+        assert_eq!(nights.back_up(&[("a", recorded("old", "first", source, night), SCORES)]), expected);
+    }
+}
+
+#[test]
+fn annotation_of_187c083b_explains_a_new_pvc_but_not_a_later_wipe() {
+    let annotations = json!({ "mycelium.network/filled-at": "1970-01-01T00:00:01.123456789Z" });
+    let claim = serde_json::from_value(json!({ "uid": "new", "annotations": annotations })).unwrap();
+    let found = || Found::new(&claim, &ExportReport { origin: Some(Origin::new(Source::Unknown)), ..<_>::default() });
+    let mut nights = Nights::after(&[("a", self::claim("old"), SCORES)]);
+    assert_eq!(nights.back_up(&[("a", found(), SCORES)]), []);
+    assert_eq!(nights.back_up(&[("a", found(), SCORES)]), [Cause::Emptied]);
+}
+
+#[test]
+fn new_pvc_that_cannot_store_a_record_is_no_loss_after_restore_all() {
+    let mut nights = Nights::after(&[("a", recorded("old", "first", Source::Unknown, 0), SCORES)]);
+    nights.workload["metadata"]["annotations"] = json!({ RESTORED_FROM: "1970-01-01T00:00:01Z" });
+    let mut restored = recorded("new", "", Source::Unknown, 1);
+    restored.origin.as_mut().unwrap().id = None;
+    assert_eq!(nights.back_up(&[("a", restored, SCORES)]), []);
 }

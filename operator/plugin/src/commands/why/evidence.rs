@@ -24,8 +24,15 @@ const CRASH_RECENT: SignedDuration = SignedDuration::from_mins(10);
 const ROUND_MIN: SignedDuration = SignedDuration::from_mins(1);
 /// Conditions whose problems prevent even a healthy pod from earning. They are listed before problems with the pod and
 /// its submissions.
-const OF_NEURON: [&str; 6] =
-    [c::SUSPENDED, c::HOTKEY_RESERVED, c::CHAIN_SYNCED, c::REGISTERED, c::STAKE_SUFFICIENT, c::VALIDATOR_PERMIT];
+const OF_NEURON: [&str; 7] = [
+    c::HELD,
+    c::SUSPENDED,
+    c::HOTKEY_RESERVED,
+    c::CHAIN_SYNCED,
+    c::REGISTERED,
+    c::STAKE_SUFFICIENT,
+    c::VALIDATOR_PERMIT,
+];
 
 #[derive(Default)]
 pub(super) struct Evidence {

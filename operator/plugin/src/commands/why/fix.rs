@@ -1,6 +1,8 @@
 //! Suggests the command that fixes a problem or, if there is none, the command that reveals most about it.
 
+use crds::v1alpha1::annotations::FIRST_START;
 use crds::v1alpha1::conditions::{self as c, reason};
+use crds::v1alpha1::hold::HoldReason;
 use crds::v1alpha1::source::INSTALL;
 use crds::v1alpha1::week::FallCause;
 use crds::v1alpha1::{GROUP, Phase};
@@ -50,8 +52,7 @@ pub(super) fn command(kubectl: &Kubectl, workload: &Workload, evidence: &Evidenc
         with_flags(&evidence.log_args(pod, Timestamp::now()).iter().map(String::as_str).collect::<Vec<_>>())
     };
 
-    if let Some(command) = for_data(kubectl, workload, problem, with_flags).or_else(|| on_kube_node(workload, problem))
-    {
+    if let Some(command) = for_hold(workload, problem, with_flags).or_else(|| on_kube_node(workload, problem)) {
         return command;
     }
     match (cause(workload, problem), workload.pod()) {
@@ -157,24 +158,29 @@ fn on_kube_node(workload: &Workload, problem: &Problem) -> Option<String> {
     }
 }
 
-/// Returns the command for a pod that is waiting for its data.
-fn for_data(
-    kubectl: &Kubectl,
-    workload: &Workload,
-    problem: &Problem,
-    with_flags: impl Fn(&[&str]) -> String,
-) -> Option<String> {
+/// Returns the command that ends a hold.
+fn for_hold(workload: &Workload, problem: &Problem, with_flags: impl Fn(&[&str]) -> String) -> Option<String> {
     let name = workload.reference();
-    let is_starting = problem.reason == reason::POD_STARTING && state_gate::is_mounted(workload);
-    if is_starting && state_gate::is_closed(kubectl, workload).unwrap_or(false) {
-        let prepare = with_flags(&["mycelium", "prepare", &name]);
-        return Some(format!(
-            "{prepare} # the pod is waiting for its data: next, stop the old process, and run `copy` and `start`"
-        ));
-    }
-    // The kubelet's message names the missing ConfigMap.
-    let lacks_state = state_gate::of(workload).is_some_and(|gate| problem.message.contains(&gate));
-    lacks_state.then(|| with_flags(&["mycelium", "restore", "state", &name, "ARCHIVE"]))
+    let hold = workload.status.holds.iter().find(|hold| format!("{:?}", hold.reason) == problem.reason)?;
+    let (words, comment): (&[&str], _) = match hold.reason {
+        HoldReason::WaitingForData if workload.annotation(FIRST_START).is_some() => {
+            (&["adopt"], " # lists the migrations")
+        }
+        HoldReason::WaitingForData if state_gate::is_in_environment(workload) => {
+            (&["restore", "state", &name, "ARCHIVE"], "")
+        }
+        HoldReason::WaitingForData => (
+            &["prepare", &name],
+            " # the pod is waiting for its data: next, stop the old process, and run `copy` and `start`",
+        ),
+        HoldReason::MigrationReverted => (&["adopt"], " # lists what can be migrated"),
+        HoldReason::Restoring => (&["restore", "state", &name, "ARCHIVE", "--replace"], " # or repeat `restore all`"),
+        HoldReason::RestoreUnconfirmed | HoldReason::RestoringStore => {
+            (&["restore", "all", "DIRECTORY", &name, "--old-server-is-off"], " # once no other server runs it")
+        }
+        HoldReason::BackingUp => (&["status", &name], " # it starts when the backup ends"),
+    };
+    Some(with_flags(&[&["mycelium"], words].concat()) + comment)
 }
 
 /// Returns the `helm upgrade` command that changes the chain endpoints, or `None` if they are set in a Network that

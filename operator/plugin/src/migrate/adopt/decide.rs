@@ -1,8 +1,8 @@
 //! Chooses the next step of a migration, without performing any I/O.
 //!
 //! The rules serve three goals, in this order: no data is lost, the old validator and the pod never run together, and
-//! one of them runs in the end. After a crash, a stage starts again from its first action, so every action must be safe
-//! to repeat.
+//! one of them runs in the end, unless the user has stopped the workload. After a crash, a stage starts again from its
+//! first action, so every action must be safe to repeat.
 //!
 //! ```text
 //! Preparing ─> Switching ─> Starting ─> Started ─> Migrated <─ Resuming
@@ -26,8 +26,7 @@ pub(super) enum Action {
     /// Asks Kubernetes to stop the pod, without waiting. A later observation shows when the pod is gone.
     StopPod,
     ReturnFiles,
-    /// Resumes the suspended workload. If the migration was already verified, also waits until the pod's container
-    /// runs.
+    /// Ends the revert's hold. If the migration was already verified, also waits until the pod's container runs.
     ResumePod,
     /// Starts the old validator. Succeeds once it has run for a minute, or has exited with code 0.
     StartOld,
@@ -52,9 +51,12 @@ pub(super) enum PodState {
     /// The chain has applied the validator's weights, or the miner is working.
     Working,
     Failing,
-    /// This migration has suspended the workload, but the pod may still be running.
+    /// A revert has held the workload, but the pod may still be running.
     Stopping,
+    /// A revert has held the workload or the user has deleted it, and the pod is gone.
     Stopped,
+    /// The user has suspended the workload. The pod may still be running.
+    StoppedByUser,
 }
 
 /// The state of the old validator under pm2 or Docker.
@@ -127,15 +129,19 @@ pub(super) enum Step {
 /// Returns the next step. Until the migration has finished or is being reverted, the rules apply in this order:
 ///
 /// 1. Once the final copy is done, the worker ends if another command wants to take over.
-/// 2. If there is a reason to revert (see [`revert_cause`]), the revert begins. The exception is a failing or overdue
+/// 2. If the user has stopped the workload, the worker ends, and does not start the old validator either.
+/// 3. If there is a reason to revert (see [`revert_cause`]), the revert begins. The exception is a failing or overdue
 ///    pod whose old validator cannot start: the worker then ends, and leaves the pod as it is.
-/// 3. Otherwise, the migration continues (see [`migrate`]).
+/// 4. Otherwise, the migration continues (see [`migrate`]).
 ///
 /// Each stage of a revert has its own rules.
 pub(super) fn next(stage: Stage, last: Last, seen: Observation) -> Step {
     match stage {
         Stage::Starting | Stage::Started if seen.signal == Some(Signal::TakeOver) => Step::End,
         Stage::Switching | Stage::Starting | Stage::Started => match revert_cause(stage, last, seen) {
+            Some(RevertCause::StepFailed | RevertCause::Silence) | None if seen.pod == PodState::StoppedByUser => {
+                Step::End
+            }
             // Keep the pod: it may still recover, whereas the old validator cannot start.
             Some(RevertCause::PodFails | RevertCause::Silence) if seen.is_old_broken => Step::End,
             // The container was removed, so only the pod still has its files. Copy them back.

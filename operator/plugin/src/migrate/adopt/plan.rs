@@ -9,6 +9,7 @@ use clap::ValueEnum as _;
 use crds::v1alpha1::Network;
 use crds::v1alpha1::annotations::FIRST_START;
 use crds::v1alpha1::files::{data_claim, imported_claim};
+use crds::v1alpha1::hold::HoldReason;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Secret;
 use serde_json::{Value, json};
@@ -22,7 +23,7 @@ use super::hotkey::{self, Hotkey};
 use super::record::{self, Migration, Stage};
 use super::{Args, Check, data};
 use crate::cluster::kubectl::{Kubectl, List};
-use crate::cluster::state_gate;
+use crate::cluster::operator;
 use crate::cluster::workload::Workload;
 use crate::migrate::import::{Imported, Running, is_own_node, is_testnet, normalised};
 use crate::output;
@@ -140,6 +141,7 @@ pub(super) fn make<'a>(kubectl: &Kubectl, args: &'a Args, app: &App) -> Result<P
     let namespace = kubectl.namespace.as_deref().or(context_namespace).unwrap_or("default");
     let kubectl = &kubectl.with_context(context).in_namespace(namespace);
     let workloads = Workload::list(kubectl, false)?;
+    operator::check_knows_holds(kubectl)?;
 
     data::check_copy_flags(app, args)?;
     let mut summary = PlanSummary::new(args, kubectl.clone());
@@ -309,8 +311,8 @@ fn describe_endpoint(imported: &Imported, chain: &Chain, summary: &mut PlanSumma
     }
 }
 
-/// Adds the pod's ports and updates to the plan. Also sets the `FIRST_START` annotation on the resource, and delays
-/// auto-updates until the first pod works.
+/// Adds the pod's ports and updates to the plan. Also sets the `FIRST_START` annotation, which makes the resource
+/// wait for its data, and delays auto-updates until the first pod works.
 fn describe_pod(imported: &mut Imported, summary: &mut PlanSummary) {
     for port in &imported.ports {
         summary.row("opens", &port.description);
@@ -378,10 +380,11 @@ fn leftovers(
         let is_same_resource = has_planned(&earlier, resource)?;
         let workload = workloads.iter().find(|workload| workload.reference() == earlier.node);
         if let Some(workload) = workload {
-            check_not_running(&earlier, workload, summary)?;
+            check_not_running(&earlier, workload, summary);
         }
 
-        let can_continue = earlier.stage == Stage::Preparing && is_same_resource && workload.is_some();
+        let can_continue =
+            earlier.stage == Stage::Preparing && is_same_resource && workload.is_some_and(|one| !one.is_suspended());
         if can_continue {
             return Ok(Vec::new());
         }
@@ -414,16 +417,16 @@ fn has_planned(earlier: &Migration, resource: &Value) -> Result<bool> {
     Ok(serde_json::from_slice(&saved).is_ok_and(|saved: List<Value>| saved.items.contains(resource)))
 }
 
-/// Adds a failed check unless the workload of an earlier attempt is suspended, or is still waiting for its data.
-fn check_not_running(earlier: &Migration, workload: &Workload, summary: &mut PlanSummary) -> Result<()> {
-    if workload.is_suspended() || state_gate::is_closed(&summary.kubectl, workload)? {
-        return Ok(());
+/// Adds a failed check unless the workload of an earlier attempt is suspended, reverted, or still waiting for its data.
+fn check_not_running(earlier: &Migration, workload: &Workload, summary: &mut PlanSummary) {
+    let lasts = |reason| [HoldReason::WaitingForData, HoldReason::MigrationReverted].contains(&reason);
+    if workload.is_suspended() || workload.status.holds.iter().any(|hold| lasts(hold.reason)) {
+        return;
     }
     summary.ask(format!(
         "{} from an earlier migration is running alongside the old process: suspend or delete it",
         earlier.node
     ));
-    Ok(())
 }
 
 /// Adds a failed check if `claims`, the PVCs of an earlier attempt, may contain data that was never copied back to the

@@ -4,18 +4,23 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow};
+use crds::v1alpha1::hold::HoldReason;
+use crds::v1alpha1::restore::HISTORY_SUFFIX;
 use serde_json::{Value, json};
 
 use super::baseline::Baseline;
 use super::plan::Plan;
 use super::record::{self, Stage};
 use super::{Args, Check, transfer};
-use crate::cluster::first_start;
+use crate::cluster::control::record_name;
+use crate::cluster::hold::Taken;
 use crate::cluster::kubectl::Kubectl;
 use crate::cluster::space::Space;
+use crate::cluster::target::Target;
 use crate::cluster::wait::Timeout;
 use crate::install::Loader;
-use crate::migrate::prepare::{PrepareError, load_check, prepare};
+use crate::migrate::prepare::{OtherPackages, load_check, prepare};
+use crate::volume::pod::StepFailed;
 use crate::{host, output};
 
 /// Time limit for downloading and installing everything that the pod needs.
@@ -26,7 +31,7 @@ const INSTALLATION: Timeout = Timeout::new(Duration::from_hours(2));
 /// 1. Runs `doctor` for the hotkey.
 /// 2. Deletes the objects left by an earlier attempt.
 /// 3. Saves the planned objects and the migration's state on the host.
-/// 4. Imports local images, creates the hotkey's Secret, and applies the objects.
+/// 4. Imports local images, creates the hotkey's Secret, takes the workload's hold, and applies the objects.
 /// 5. Downloads and installs what the pod needs, and copies the models in `~/.cache`.
 /// 6. Reads the baseline, the chain state that the pod is later compared with, again.
 /// 7. Checks that no updater has changed the old validator's code in the meantime.
@@ -41,6 +46,7 @@ pub(super) fn run(kubectl: &Kubectl, args: &Args, plan: &mut Plan) -> Result<()>
 
     load_images(kubectl, plan)?;
     create_hotkey_secret(kubectl, plan)?;
+    hold_new_workload(kubectl, plan)?;
     output::print(&kubectl.run(&["apply", &format!("--filename={}", resources.display())])?)?;
 
     prepare_pod(kubectl, args, plan)?;
@@ -64,6 +70,23 @@ fn delete_leftovers(kubectl: &Kubectl, plan: &Plan) -> Result<()> {
     output::print(&kubectl.run(&delete)?)
 }
 
+/// Makes the workload wait for its data from the moment it exists. The records of an earlier workload with its name are
+/// deleted, because they would say that the data has arrived.
+fn hold_new_workload(kubectl: &Kubectl, plan: &Plan) -> Result<()> {
+    let resource = plan.objects.last().context("the plan has no Validator or Miner")?;
+    let target = Target { kubectl: kubectl.clone(), workload: serde_json::from_value(resource.clone())?, pod: None };
+    if target.reload()?.is_some() {
+        return Ok(());
+    }
+    let history = format!("configmap/{}-{HISTORY_SUFFIX}", target.object_name());
+    kubectl.run(&["delete", "--ignore-not-found", &history, &record_name(&target)])?;
+    Taken::take(&target, HoldReason::WaitingForData, |_, hold| {
+        hold.is_migration = true;
+        Ok(())
+    })?;
+    Ok(())
+}
+
 /// Creates the hotkey's Secret, unless it already exists with the same hotkey.
 fn create_hotkey_secret(kubectl: &Kubectl, plan: &Plan) -> Result<()> {
     let Some(secret) = &plan.secret else { return Ok(()) };
@@ -83,14 +106,14 @@ fn prepare_pod(kubectl: &Kubectl, args: &Args, plan: &Plan) -> Result<()> {
         copied_module: plan.summary.untracked_modules.clone(),
         same_packages: !args.skips(Check::Packages),
     };
-    let target = first_start::find_held(kubectl, &plan.record.node)?;
+    let target = Target::find_for_hold(kubectl, &plan.record.node, &transfer::MOUNT)?;
     prepare(&target, &check, Space::default(), &INSTALLATION).map_err(|error| {
-        let fix = match error.downcast_ref() {
-            Some(PrepareError::OtherPackages) => "Install them with --install, or pass --skip-check=packages",
-            Some(PrepareError::Step { name, .. }) if name == load_check::NAME => {
-                "If this check is wrong, pass --skip-check=libraries"
-            }
-            _ => "Correct the cause, and repeat the command",
+        let fix = if error.is::<OtherPackages>() {
+            "Install them with --install, or pass --skip-check=packages"
+        } else if error.downcast_ref::<StepFailed>().is_some_and(|step| step.name == load_check::NAME) {
+            "If this check is wrong, pass --skip-check=libraries"
+        } else {
+            "Correct the cause, and repeat the command"
         };
         anyhow!("{error:#}\n{fix}")
     })

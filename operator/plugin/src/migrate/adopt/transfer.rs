@@ -10,8 +10,8 @@ use super::app::StoppedApps;
 use super::record::Migration;
 use super::worker::say;
 use super::{compose, data};
-use crate::cluster::first_start;
 use crate::cluster::kubectl::Kubectl;
+use crate::cluster::target::Target;
 use crate::cluster::wait::Timeout;
 use crate::migrate::copy::{self, CopyError, Pass, Report, Request};
 use crate::migrate::import::{DataOrigin, Transfer};
@@ -74,7 +74,7 @@ pub(super) fn copy_all(kubectl: &Kubectl, record: &Migration) -> Result<()> {
 
 /// Copies one directory to the volumes of the workload, which must still be waiting for its data.
 fn send(kubectl: &Kubectl, record: &Migration, transfer: &Transfer, pass: Pass) -> Result<Report> {
-    let target = first_start::find_held(kubectl, &record.node)?;
+    let target = Target::find_for_hold(kubectl, &record.node, &MOUNT)?;
     let request = request(record, transfer, pass);
     let copied = with_input(record, transfer, |input| copy::copy(&target, &request, input, &MOUNT).map_err(with_fix));
     Ok(copied?.unwrap_or_default())

@@ -1,8 +1,11 @@
 //! The background process that runs a migration, starting with stopping the old validator. It has its own session, so
 //! it outlives the terminal.
 
+#[cfg(test)]
+mod concurrency;
 mod crashes;
 mod pod;
+mod revert;
 mod server;
 #[cfg(test)]
 mod simulation;

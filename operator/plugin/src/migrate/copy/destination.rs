@@ -8,7 +8,7 @@ use k8s_openapi::api::core::v1::{Container, PodSpec, VolumeMount};
 use super::rules::plain;
 use crate::cluster::pod_spec::{self, containers, mounts};
 use crate::cluster::storage;
-use crate::volume::pod::{DIRECTORY, idle_sidecar};
+use crate::volume::manifest::{DIRECTORY, idle_sidecar};
 
 /// Splits `CONTAINER:PATH`.
 pub(crate) fn split_container(text: &str) -> Option<(&str, &str)> {

@@ -15,6 +15,8 @@ use crate::cluster::target::Target;
 use crate::cluster::wait::Timeout;
 use crate::migrate::copy;
 use crate::migrate::prepare;
+use crate::volume;
+use crate::volume::pod::{Purpose, VolumePod};
 use crate::volume::transfer::Download;
 
 pub(crate) struct Request<'a> {
@@ -51,9 +53,10 @@ pub(crate) fn fetch(
     let pod = pod_spec::spec(pod)?;
     let (path, sidecar) = copy::destination(pod, request.path, &[], request.is_file)?;
     let path = path.strip_prefix("/").unwrap_or(&path);
-    let volumes = prepare::run_pod(target, &prepare::manifest(pod, &BTreeSet::new(), sidecar, Vec::new()), timeout)?;
+    let spec = prepare::manifest(pod, &BTreeSet::new(), sidecar, Vec::new());
+    let volumes = VolumePod::start(target, Purpose::Revert, &spec, timeout)?;
     let flags = [format!("--path={}", path.display()), format!("--newer-than={}", request.since)];
-    let (mut args, mut input) = (vec!["pack", &flags[0], &flags[1]], None);
+    let (mut args, mut input) = (vec!["export", &flags[0], &flags[1]], None);
     if let Some(compare) = request.compare {
         let mut file = tempfile::tempfile()?;
         file.write_all(&serde_json::to_vec(compare)?)?;
@@ -63,6 +66,7 @@ pub(crate) fn fetch(
     }
     let activity = &format!("{}: copying {} back", target.workload.reference(), request.path);
     // Do not reserve any space, because reverting a migration must not fail while there is space left.
-    Download { file: archive, reserve: Reserve(0), activity }.receive(|output| volumes.state(&args, input, output))?;
+    let download = Download { file: archive, reserve: Reserve(0), activity };
+    volume::read(target, || download.receive(|output| volumes.state(&args, input, output)))?;
     Ok(path.into())
 }

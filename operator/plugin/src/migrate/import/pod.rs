@@ -11,7 +11,7 @@ use super::service::{Condition, GPU, Health, Service, quantity};
 use super::text::{Text, slug};
 use super::variables::is_name;
 use super::volumes::Volumes;
-use super::{Args, order, ports};
+use super::{Args, Context, order, ports};
 use crate::cluster::state_gate;
 
 /// The pod annotation that holds the content of `/etc/hosts`.
@@ -28,7 +28,8 @@ pub(super) struct Pod {
 }
 
 /// Builds the pod from the services.
-pub(super) fn build(services: &mut [Service], volumes: &mut Volumes, prefix: &str, args: &Args) -> Result<Pod> {
+pub(super) fn build(services: &mut [Service], volumes: &mut Volumes, prefix: &str, context: &Context) -> Result<Pod> {
+    let args = context.args;
     set_limits(&mut services[0], args);
     for (name, address) in &args.add_host {
         for service in &mut *services {
@@ -66,7 +67,8 @@ pub(super) fn build(services: &mut [Service], volumes: &mut Volumes, prefix: &st
         for port in init.iter().flat_map(|(index, _)| &services[*index].ports) {
             push(&mut program["ports"], ports::entry(port));
         }
-        if args.with_data {
+        // `adopt` has checked the operator's version, and requests the wait with an annotation that it removes later.
+        if args.with_data && !context.is_running {
             let (volume, mount) = state_gate::volume(prefix);
             push(&mut template["spec"]["volumes"], volume);
             push(&mut program["volumeMounts"], mount);

@@ -49,7 +49,7 @@ pub(super) fn build(selection: &mut Selection, kubectl: &Kubectl, context: &mut 
     let hotkey_secret =
         args.hotkey_secret.clone().unwrap_or_else(|| slug(&format!("hotkey-{}-{}", wallet.name, wallet.hotkey), 253));
     let mut volumes = Volumes::new(services, state, &prefix, args);
-    let mut pod = pod::build(services, &mut volumes, &prefix, args)?;
+    let mut pod = pod::build(services, &mut volumes, &prefix, context)?;
     pod.template["spec"]["nodeSelector"] = json!(kube_node.map(|name| json!({ "kubernetes.io/hostname": name })));
 
     let mode = args.mount_hotkey.is_some().then_some("Mounted");

@@ -5,7 +5,7 @@ use anyhow::{Result, ensure};
 use crds::v1alpha1::source;
 use k8s_openapi::api::core::v1::{Container, Pod, PodSpec};
 
-use super::PrepareError;
+use super::OtherPackages;
 use crate::cluster::pod_spec::containers;
 use crate::output;
 
@@ -58,7 +58,7 @@ impl Flags {
         for line in differences.lines() {
             output::note(&output::line(&format!("warning: {line}")));
         }
-        ensure!(!self.same_packages || differences.is_empty(), PrepareError::OtherPackages);
+        ensure!(!self.same_packages || differences.is_empty(), OtherPackages);
         Ok(())
     }
 }

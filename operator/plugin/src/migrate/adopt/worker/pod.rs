@@ -5,21 +5,22 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, bail};
 use crds::v1alpha1::Proof;
 use crds::v1alpha1::conditions::SERVING;
+use crds::v1alpha1::hold::FILES_OF;
 use crds::v1alpha1::problems::Health;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{self as core, ContainerStatus};
-use serde_json::json;
 
 use super::crashes::{self, Crashes};
-use crate::cluster::kubectl::{FIELD_MANAGER, Kubectl};
-use crate::cluster::state_gate;
-use crate::cluster::suspension::{PAUSED, REVERTED, STOPPED};
+use super::revert;
+use crate::cluster::control::{Control as _, Seen};
+use crate::cluster::kubectl::Kubectl;
+use crate::cluster::start;
 use crate::cluster::target::{Target, keeps_failing, statuses, unready_reason};
 use crate::cluster::wait::{Progress, Timeout};
 use crate::cluster::workload::Workload;
 use crate::migrate::adopt::decide::PodState;
 use crate::migrate::adopt::record::{Migration, Stage};
-use crate::migrate::{first_start, prepare};
+use crate::migrate::first_start;
 use crate::output;
 
 /// How long the container must stay up before it counts as started. Most startup crashes happen sooner.
@@ -34,7 +35,8 @@ const OPERATOR_DELAY: Duration = Duration::from_secs(30);
 const REQUESTS: Duration = Duration::from_secs(30);
 
 pub(super) struct Pod {
-    kubectl: Kubectl,
+    /// The workload's identity, which is also known while the workload does not exist.
+    target: Target,
     /// `validator/NAME` or `miner/NAME`.
     reference: String,
     /// The pod's reference for kubectl, `pod/NAME`.
@@ -43,7 +45,7 @@ pub(super) struct Pod {
     serves: bool,
     /// When the time limit [`START`] began. It begins again whenever the API server does not answer.
     started: Instant,
-    /// When the pod last existed, or the workload was last seen without a suspension by `adopt`.
+    /// When the pod last existed, or the workload was last seen without a suspension.
     last_seen: Instant,
     crashes: Crashes,
     /// The Validator or Miner at the last observation.
@@ -54,8 +56,10 @@ pub(super) struct Pod {
 
 impl Pod {
     pub(super) fn new(kubectl: &Kubectl, record: &Migration) -> Self {
+        let name = record.node.split_once('/').map_or("", |(_, name)| name);
+        let kind = if record.is_validator() { "Validator" } else { "Miner" };
         Self {
-            kubectl: kubectl.clone(),
+            target: Target::of(kubectl, Workload::named(kind, &record.namespace, name)),
             reference: record.node.clone(),
             object: format!("pod/{}", record.pod_name()),
             serves: record.serves,
@@ -67,9 +71,13 @@ impl Pod {
         }
     }
 
-    /// Returns a `Kubectl` for one group of requests, which must finish within [`REQUESTS`].
+    /// Returns the workload for one group of requests, which must finish within `limit`.
+    fn target(&self, limit: Duration) -> Target {
+        Target { kubectl: self.target.kubectl.until(Instant::now() + limit), ..self.target.clone() }
+    }
+
     fn kubectl(&self) -> Kubectl {
-        self.kubectl.until(Instant::now() + REQUESTS)
+        self.target(REQUESTS).kubectl
     }
 
     /// Returns the pod's current state, and updates the fields `workload` and `state`.
@@ -87,34 +95,25 @@ impl Pod {
 
     /// Reads the workload and its pod, and returns their state with a description.
     fn read(&mut self, stage: Stage) -> Result<(PodState, String)> {
-        let kubectl = self.kubectl();
+        let identity = self.target(REQUESTS);
         // Forget the previous observation, even if the next line fails.
         self.workload = None;
-        self.workload = kubectl.find(&self.reference)?;
-        let pod: Option<core::Pod> = kubectl.find(&self.object)?;
+        let holds = identity.read_holds()?.holds;
+        let target = identity.reload()?;
+        self.workload = target.as_ref().map(|target| target.workload.clone());
 
-        if let Some(workload) = &self.workload
-            && !is_suspended_by_adopt(workload)
-        {
-            let target = Target { kubectl, workload: workload.clone(), pod };
-            self.last_seen = Instant::now();
-            return Ok(self.judge(&target, stage));
-        }
-
-        if pod.is_some() {
+        let seen = target.as_ref().map(Seen::of);
+        if seen.as_ref().is_some_and(|seen| seen.may_run || seen.suspension.is_none()) {
             self.last_seen = Instant::now();
         }
-        // Until the operator has seen the suspension, it may still create a pod.
-        let is_observed = self
-            .workload
-            .as_ref()
-            .is_none_or(|workload| workload.status.observed_generation == workload.metadata.generation);
-        let is_gone = pod.is_none() && (is_observed || self.last_seen.elapsed() > OPERATOR_DELAY);
-        let found = if is_gone { PodState::Stopped } else { PodState::Stopping };
-        Ok((found, "the pod is stopping".into()))
+        let stopped = revert::state(seen.as_ref(), &holds, self.last_seen.elapsed() > OPERATOR_DELAY);
+        match (stopped, target) {
+            (None, Some(target)) => Ok(self.judge(&target, stage)),
+            (stopped, _) => Ok((stopped.unwrap_or(PodState::Stopped), "the pod is stopping".into())),
+        }
     }
 
-    /// Returns the state of a pod that `adopt` has not suspended, with a description. The first rule that applies wins:
+    /// Returns the state of a pod that nobody has stopped, with a description. The first rule that applies wins:
     ///
     /// 1. `Working` if it has set weights or served requests.
     /// 2. `Failing` if any container is in a crash loop.
@@ -185,34 +184,36 @@ impl Pod {
         }
     }
 
-    /// Lets the pod start, if it is still being held back until its data has arrived (see [`state_gate`]).
+    /// Lets the pod start, if it is still waiting for its data.
     pub(super) fn start(&mut self, has_data: bool) -> Result<()> {
         self.started = Instant::now();
-        let target = Target::find(&self.kubectl.until(self.started + START), &self.reference)?;
-        if state_gate::is_closed(&target.kubectl, &target.workload)? {
-            first_start::check(&target, has_data)?;
-            first_start::open_gate(&target)?;
+        let target = self.target(START).until_holds_are_known(&Timeout::new(START))?;
+        if !Seen::of(&target).is_waiting(&target.read_holds()?.holds) {
+            return Ok(());
+        }
+        first_start::refuse_taken_ports(&target)?;
+        start::admit(&target, |hold| start::check_copies(hold, has_data))
+    }
+
+    /// Holds the workload and deletes its pod, without waiting for it to go.
+    pub(super) fn stop(&self, is_copied: bool) -> Result<()> {
+        let target = self.target(REQUESTS);
+        revert::hold(&target)?;
+        // Delete the pod directly, because the operator may be down.
+        let delete =
+            |pods: &[&str]| target.kubectl.run(&[&["delete", "--wait=false", "--ignore-not-found"], pods].concat());
+        delete(&[&self.object])?;
+        if !is_copied {
+            delete(&["pods", &format!("--selector={FILES_OF}={}", target.object_name())])?;
         }
         Ok(())
     }
 
-    /// Suspends the workload and deletes its pods, without waiting for them to go.
-    pub(super) fn stop(&self) -> Result<()> {
-        let kubectl = self.kubectl();
-        let mut pods = vec![self.object.clone()];
-        if let Some(workload) = kubectl.find::<Workload>(&self.reference)? {
-            self.suspend(true)?;
-            pods.push(format!("pod/{}", prepare::pod_name(&workload)));
-        }
-
-        // Delete the pods directly, because the operator may be down.
-        let mut delete = vec!["delete", "--wait=false", "--ignore-not-found"];
-        delete.extend(pods.iter().map(String::as_str));
-        kubectl.run(&delete).map(drop)
-    }
-
-    pub(super) fn resume(&self) -> Result<()> {
-        self.suspend(false)
+    /// Ends the revert's hold. Returns whether the pod will run, which it does not if the user has stopped it.
+    pub(super) fn resume(&self) -> Result<bool> {
+        let target = self.target(REQUESTS);
+        revert::release(&target)?;
+        Ok(!target.now()?.workload.is_suspended())
     }
 
     /// Waits until the resumed pod's main container runs. Reads the pod, because the workload's status may still
@@ -243,26 +244,11 @@ impl Pod {
         workload.status.watchdog.as_ref().is_some_and(|watchdog| watchdog.applied_block.is_some())
     }
 
-    fn suspend(&self, is_on: bool) -> Result<()> {
-        // In a merge patch, `null` removes the annotation.
-        let marker = if is_on { Some("true") } else { None };
-        let annotations = json!({ REVERTED: marker, STOPPED: null, PAUSED: null });
-        let patch =
-            format!("--patch={}", json!({ "metadata": { "annotations": annotations }, "spec": { "suspend": is_on } }));
-        self.kubectl()
-            .run(&["patch", &self.reference, "--type=merge", "--field-manager", FIELD_MANAGER, &patch])
-            .map(drop)
-    }
-
     pub(super) fn show_log(&self) {
         if let Ok(log) = self.kubectl().run(&["logs", &self.object, "--tail=15"]) {
             output::note(&format!("Last lines of the pod's log:\n{}", output::without_colours(log.trim_end())));
         }
     }
-}
-
-fn is_suspended_by_adopt(workload: &Workload) -> bool {
-    workload.is_suspended() && workload.annotation(REVERTED).is_some()
 }
 
 /// Returns the status of the validator's or miner's container.

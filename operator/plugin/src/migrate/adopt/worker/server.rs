@@ -9,14 +9,15 @@ use jiff::Timestamp;
 
 use super::pod::Pod;
 use super::{Host, say};
-use crate::cluster::first_start;
 use crate::cluster::kubectl::Kubectl;
 use crate::cluster::target::Target;
 use crate::cluster::wait::{Pacer, Timeout};
+use crate::cluster::workload::Workload;
 use crate::migrate::adopt::deadline::{Deadline, Watch};
 use crate::migrate::adopt::decide::{Action, Observation, OldState, PodState, RevertCause, Signal};
 use crate::migrate::adopt::record::{INTERRUPTED, Migration, Stage, TAKEN_OVER};
 use crate::migrate::adopt::{back, restart, transfer, verify};
+use crate::migrate::first_start;
 
 /// How long the state reported by pm2 or Docker is cached. Each `pm2` command has to start Node.js.
 const OLD_STATE_AGE: Duration = Duration::from_secs(30);
@@ -147,9 +148,11 @@ impl Server {
         self.record.failure = None;
 
         self.is_down = true;
-        RETRIES.retry(|| self.pod.resume())?;
+        let is_resumed = RETRIES.retry(|| self.pod.resume())?;
         // A pod that was never verified goes through the checks for a first start instead.
-        if self.record.verdict.is_some() {
+        if !is_resumed {
+            say(&format!("{} stays stopped, because you have stopped it.", self.record.node));
+        } else if self.record.verdict.is_some() {
             self.pod.until_running().inspect_err(|_| self.pod.show_log())?;
             say(&format!("{} runs again, and {} is stopped.", self.record.node, self.record.name()));
         }
@@ -179,7 +182,7 @@ impl Server {
             }
             Action::StartPod => self.pod.start(!self.record.transfers.is_empty())?,
             Action::Verify => self.verify(),
-            Action::StopPod => self.pod.stop()?,
+            Action::StopPod => self.pod.stop(self.record.copied_at.is_some())?,
             Action::ReturnFiles => {
                 self.record.returned_generation = back::return_files(&self.kubectl, &self.record).map_err(|error| {
                     anyhow!(
@@ -197,6 +200,7 @@ impl Server {
     pub(super) fn conclude(self, stage: Stage) -> Result<()> {
         let name = self.record.name();
         let workload = &self.record.node;
+        let is_suspended = self.pod.workload.as_ref().is_some_and(Workload::is_suspended);
         match (stage, self.error) {
             (Stage::Reverted, _) => {
                 say(&format!("{name} runs on this machine again. {workload} is suspended, and keeps its volumes."));
@@ -207,6 +211,12 @@ impl Server {
             }
             (Stage::Migrated, _) if self.has_resumed => Ok(()),
             (Stage::Migrated, _) => verify::conclude(&self.record),
+            (Stage::Switching | Stage::Starting | Stage::Started, _) if is_suspended => bail!(
+                "{workload} was stopped during its migration, and {name} is not started again. \
+                 To continue, run `kubectl mycelium start {workload} -n {}`, and repeat this command. \
+                 To return to {name}, repeat it with --back",
+                self.record.namespace
+            ),
             (Stage::Starting | Stage::Started, _) if !self.missing.is_empty() => bail!(
                 "{workload} does not work, but the migration is not reverted, because {name} cannot start: {}. \
                  Put it back, and repeat the command",
@@ -285,7 +295,7 @@ impl Host for Server {
             RevertCause::Interrupted => "you interrupted it".into(),
             RevertCause::StepFailed => error.unwrap_or_default(),
             RevertCause::PodFails => self.pod.state.clone(),
-            RevertCause::PodStopped => format!("{} was stopped or deleted", self.record.node),
+            RevertCause::PodStopped => format!("{} was deleted", self.record.node),
             RevertCause::OldRuns => {
                 format!("something restarted {}: if that was an updater, pass it to --stop", self.record.name())
             }
