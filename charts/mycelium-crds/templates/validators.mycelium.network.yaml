@@ -5120,6 +5120,40 @@ spec:
                   - revision
                   type: object
                 type: array
+              holds:
+                description: What keeps the validator or miner from running, apart from `spec.suspend`.
+                items:
+                  description: A hold that keeps the validator or miner from running.
+                  properties:
+                    id:
+                      description: >-
+                        Identifies the command that has the hold. Empty if only the manifest asks for
+                        it.
+                      type: string
+                    owner:
+                      description: Who took the hold.
+                      type: string
+                    reason:
+                      description: Why the hold exists.
+                      enum:
+                      - Restoring
+                      - MigrationReverted
+                      - RestoreUnconfirmed
+                      - BackingUp
+                      - WaitingForData
+                      - RestoringStore
+                      type: string
+                    since:
+                      description: When the operator first saw the hold.
+                      format: date-time
+                      type: string
+                  required:
+                  - id
+                  - owner
+                  - reason
+                  - since
+                  type: object
+                type: array
               hotkey:
                 description: SS58 address of the hotkey in use.
                 nullable: true
