@@ -13,7 +13,7 @@ import pytest
 from processes import DEADLINE_S, until
 from test_data import chain, directory, network, release  # noqa: F401
 from test_mechanisms import Lab, lab, sidecar  # noqa: F401
-from volumes import SOURCE, shell
+from volumes import SOURCE, shell, state
 
 # ruff: noqa: F811  # pytest passes the imported fixtures by their names.
 
@@ -188,6 +188,66 @@ def test_fresh_scores_on_an_emptied_volume_do_not_replace_the_old_file(tmp_path:
         next_second()
         fleet.run(backup)
     fleet.run(backup)
+
+
+@pytest.mark.parametrize(
+    ("layout", "wipe"),
+    [
+        ("true", "rm -rf a"),
+        ("mkdir -p $CODE/subnet", "rm -rf a"),
+        ("mkdir -p $CODE/subnet", "find a -mindepth 1 -delete"),
+    ],
+)
+def test_volume_that_is_wiped_and_refilled_between_two_runs_keeps_its_archives(
+    tmp_path: Path, layout: str, wipe: str
+) -> None:
+    shell(tmp_path / "a", f"{layout}; echo day-7 >scores")
+    fleet, backup = Fleet(tmp_path, a="a"), "backup state a scores.tar.gz --force"
+    fleet.run("backup all backup")
+    fleet.run(backup)
+    shell(tmp_path, wipe)
+    shell(tmp_path / "a", f"{layout}; echo fresh >scores")
+    # A copy of the archive has a new modification time.
+    (tmp_path / "scores.tar.gz").touch()
+    for _ in range(2):
+        assert "has disappeared" in fleet.run("backup all backup", code=1)
+        assert "was wiped or replaced after `scores.tar.gz` was saved" in fleet.run(backup, code=1)
+    assert fleet.saved("a") == "day-7"
+
+    state(tmp_path / "a", "import", "--all", "--replace", stdin=(tmp_path / "scores.tar.gz").read_bytes())
+    fleet.run("backup all backup")
+    fleet.run(backup)
+
+
+def test_takeover_does_not_hide_a_wipe(lab: Lab) -> None:
+    fleet = Fleet(lab.directory, a="old")
+    shell(lab.old, "echo day-7 >scores")
+    fleet.run("backup all backup")
+    shell(lab.directory, "chmod -R u+w old; rm -r old; mkdir old; echo fresh >old/scores")
+    with lab.saving(lab.old):
+        pass
+    take_over(lab, fleet, "new")
+    assert "has disappeared" in fleet.run("backup all backup", code=1)
+    assert fleet.saved("a") == "day-7"
+
+
+def test_rollback_saved_set_and_migration_are_no_losses(tmp_path: Path) -> None:
+    shell(tmp_path, "mkdir a new; echo day-7 >a/scores")
+    fleet = Fleet(tmp_path, a="a")
+
+    def back_up() -> None:
+        fleet.run("backup all backup")
+        fleet.run("backup state a scores.tar.gz --force")
+
+    back_up()
+    for line in ("switch --to=new --id=1", "switch --to=old --id=1", "restore-set --set=aside"):
+        state(tmp_path / "a", *line.split())
+        back_up()
+    settings = json.dumps({"mergedVolumes": [str(tmp_path / "new")]})
+    archive = subprocess.check_output(["tar", "-czf", "-", "scores"], cwd=tmp_path / "a")  # noqa: S607
+    state(tmp_path / "new", "import", "--merge", f"--settings={settings}", stdin=archive)
+    fleet.mount(a="new")
+    back_up()
 
 
 def test_archive_without_files_is_not_restored(tmp_path: Path) -> None:

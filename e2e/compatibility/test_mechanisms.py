@@ -14,6 +14,7 @@ from pathlib import Path
 
 import pytest
 
+from backup_kubectl import CREATED, HELD
 from processes import DEADLINE_S, Json, Validator, reserved_port, until
 from test_data import chain, directory, network, open_store, release  # noqa: F401
 from test_source import Volume
@@ -48,12 +49,13 @@ OTHERS = {
     "environment": ["subnet/env/pyvenv.cfg", "subnet/neurons/__pycache__/validator.pyc"],
     "excluded": ["subnet/epoch.ckpt"],
 }
-# A cluster with one pod that waits for its data. `exec` runs the real sidecar.
-KUBECTL = """#!/bin/sh
+# A cluster with one pod that waits for its data. `exec` runs the real sidecar, and the other stand-in stores the holds.
+KUBECTL = f"""#!/bin/sh
 case "$*" in
   *exec*) exec "$MYCELIUM_SIDECAR" state import --merge --dir=mounts ;;
+  *-holds*|*create*) exec '{sys.executable}' -S '{Path(__file__).with_name("backup_kubectl.py")}' "$@" ;;
   *"get configmap"*) ;;
-  *get*"pod mycelium-files"*) echo '{"apiVersion": "v1", "kind": "Pod", "status": {"containerStatuses": []}}' ;;
+  *get*"pod mycelium-files"*) echo '{{"apiVersion": "v1", "kind": "Pod", "status": {{"containerStatuses": []}}}}' ;;
   *get*) cat objects.json ;;
 esac
 """
@@ -177,13 +179,17 @@ def migration(lab: Lab) -> str:
     ]
     pod = {"nodeName": "m", "volumes": volumes, "containers": [{"name": "sidecar", "volumeMounts": mounts}]}
     node = {"kind": "Validator", "metadata": {"name": "v"}, "spec": {"source": {}, "template": {"spec": pod}}}
-    objects = [node, {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "validator-v"}, "spec": pod}]
+    hold = {"reason": "WaitingForData", "id": "", "owner": "its manifest", "since": CREATED}
+    node["status"] = {"holds": [hold], "conditions": [HELD | {"status": "True"}]}
+    placeholder = {"name": "validator-v", "annotations": {"mycelium.network/held": "WaitingForData"}}
+    objects = [node, {"apiVersion": "v1", "kind": "Pod", "metadata": placeholder, "spec": pod}]
+    (lab.directory / "cluster.json").write_text("{}")
     (lab.directory / "objects.json").write_text(json.dumps({"items": objects}))
     (lab.directory / "kubectl").write_text(KUBECTL)
     script = f"""chmod +x kubectl; mkdir mounts; export KUBECTL_PATH=./kubectl; exec 2>&1
-        "$MYCELIUM_PLUGIN" copy v old /state
-        "$MYCELIUM_PLUGIN" copy v old/{SOURCE} /code --exclude=subnet
-        "$MYCELIUM_PLUGIN" copy v old/{SOURCE}/subnet /code/subnet
+        "$MYCELIUM_PLUGIN" copy --timeout=20s v old /state
+        "$MYCELIUM_PLUGIN" copy --timeout=20s v old/{SOURCE} /code --exclude=subnet
+        "$MYCELIUM_PLUGIN" copy --timeout=20s v old/{SOURCE}/subnet /code/subnet
         mv mounts/state new; mkdir new/.mycelium-state; mv mounts/code new/{SOURCE}"""
     return shell(lab.directory, script)
 
