@@ -137,6 +137,23 @@ async fn end_backup(ctx: &Context, workload: &Workload, found: &Found, outcome: 
         return Ok(true);
     }
 
+    let mut holds = Holds::read(&found.stored.data).expect("the expired hold was read from this data");
+    // A restore deletes the backup's pod itself, and must keep its own.
+    if holds.get(HoldReason::Restoring).is_none() && remove_temporary_pods(ctx, workload).await? {
+        outcome.requeue_after = Some(TEMPORARY_PODS_RECHECK);
+        return Ok(false);
+    }
+
+    holds.remove(HoldReason::BackingUp);
+    if patch(ctx, workload, found, json!({ "data": holds.to_data() })).await? {
+        let text = "the backup no longer renews its hold, so the hold has ended";
+        outcome.messages.push(EventMessage::warning("HoldExpired", text.into()));
+    }
+    Ok(true)
+}
+
+/// Deletes the workload's temporary pods, and returns whether there were any.
+async fn remove_temporary_pods(ctx: &Context, workload: &Workload) -> Result<bool, Error> {
     let pods: Api<Pod> = Api::namespaced(ctx.client.clone(), &workload.key.namespace);
     let selector = ListParams::default().labels(&format!("{FILES_OF}={}", workload.key.object_name()));
     let temporary = pods.list(&selector).await.during(|| format!("list the temporary pods of {}", workload.key))?;
@@ -146,18 +163,7 @@ async fn end_backup(ctx: &Context, workload: &Workload, found: &Found, outcome: 
             ctx.writer().delete_unwatched_pod(pod, if is_down { Some(0) } else { None }).await?;
         }
     }
-    if !temporary.items.is_empty() {
-        outcome.requeue_after = Some(TEMPORARY_PODS_RECHECK);
-        return Ok(false);
-    }
-
-    let mut holds = Holds::read(&found.stored.data).expect("the expired hold was read from this data");
-    holds.remove(HoldReason::BackingUp);
-    if patch(ctx, workload, found, json!({ "data": holds.to_data() })).await? {
-        let text = "the backup no longer renews its hold, so the hold has ended";
-        outcome.messages.push(EventMessage::warning("HoldExpired", text.into()));
-    }
-    Ok(true)
+    Ok(!temporary.items.is_empty())
 }
 
 /// Removes the annotation [`labels::STOPPED`], unless `stop` has run again since the workload was read.

@@ -350,6 +350,20 @@ async fn killed_backup_loses_its_temporary_pod_and_then_its_hold() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn killed_backup_does_not_end_the_restore_that_follows_it() {
+    let world = World::new().with_secret().with_running_validator().await;
+    world.take(HoldReason::BackingUp);
+    world.take(HoldReason::Restoring);
+    world.settle().await;
+    let metadata = json!({ "name": "files", "namespace": "default", "labels": { FILES_OF: "validator-v1" } });
+    world.server.put(TEMPORARY_POD, json!({ "metadata": metadata, "spec": { "containers": [] } }));
+    advance(BACKUP_EXPIRY).await;
+    world.settle().await;
+    assert!(world.record().get(HoldReason::BackingUp).is_none());
+    assert!(world.server.get(TEMPORARY_POD).is_some());
+}
+
+#[tokio::test(start_paused = true)]
 async fn neither_a_restart_nor_a_lagging_watch_ends_a_backup_early() {
     let mut world = World::new().with_secret().with_running_validator().await;
     world.take(HoldReason::BackingUp);
