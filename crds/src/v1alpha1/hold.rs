@@ -82,6 +82,10 @@ pub struct Holds {
     /// Whether the data has arrived, so that the manifest's request to wait for it no longer applies.
     #[serde(default)]
     pub has_arrived: bool,
+    /// The replica whose volumes have the newest data, unless it is the first. A Validator that is applied again has lost
+    /// its own note of that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub active_replica: Option<u8>,
 }
 
 /// A hold that keeps the validator or miner from running.

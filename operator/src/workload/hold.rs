@@ -34,6 +34,8 @@ pub(crate) struct HoldState {
     pub(crate) holds: Vec<Hold>,
     /// The record to store, if the operator has something to add to it.
     pub(crate) next_record: Option<Holds>,
+    /// The replica that was active last, unless it is the first.
+    pub(crate) active_replica: Option<u8>,
     /// Why the record cannot be read, and how to fix that.
     pub(crate) unreadable: Option<String>,
     /// How long a backup's hold lasts without another renewal. Zero once it has expired.
@@ -45,7 +47,7 @@ impl HoldState {
     /// waits.
     ///
     /// 1. Without a record, convert what an earlier release has left on the workload.
-    /// 2. Record that the data has arrived, if there is evidence of that.
+    /// 2. Record that the data has arrived, if there is evidence of that, and which replica is active.
     /// 3. Add the wait for data that only the manifest asks for.
     pub(crate) fn of(
         workload: &Workload,
@@ -66,6 +68,9 @@ impl HoldState {
         if has_evidence && !has_stored_wait {
             record.has_arrived = true;
         }
+        if let Some(number) = workload.active_replica {
+            record.active_replica = if number > 0 { Some(number) } else { None };
+        }
         let has_changed = record != stored.cloned().unwrap_or_default();
         let next_record = if has_changed { Some(record.clone()) } else { None };
 
@@ -73,7 +78,7 @@ impl HoldState {
             record.insert(Hold::new(HoldReason::WaitingForData, String::new(), MANIFEST.into(), workload.created));
         }
         record.holds.sort_by_key(|hold| hold.reason);
-        Self { holds: record.holds, next_record, ..Self::default() }
+        Self { holds: record.holds, next_record, active_replica: record.active_replica, ..Self::default() }
     }
 
     pub(crate) fn get(&self, reason: HoldReason) -> Option<&Hold> {

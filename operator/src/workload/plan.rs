@@ -81,6 +81,13 @@ pub(crate) fn plan(workload: &Workload, observed: &Observed, default_image: &Def
 fn plan_steps(workload: &Workload, observed: &Observed, default_image: &DefaultImage, now: Timestamp) -> Plan {
     let facts = active::facts(workload, observed, now);
     let blocked = blocked_reason(workload, observed);
+    // A Validator that was deleted and applied again continues on the volumes that it used last.
+    if let Some(number) = observed.holds.active_replica
+        && workload.active_replica.is_none()
+        && observed.pod.is_none()
+    {
+        return plan_only(vec![Step::Activate(number)], &facts, observed);
+    }
     if let Some(steps) = placeholders::remove_outdated(workload, observed) {
         return plan_only(steps, &facts, observed);
     }

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use crds::v1alpha1::SourceSpec;
+use crds::v1alpha1::annotations::ACTIVE_REPLICA;
 use crds::v1alpha1::hold::{HoldReason, Holds};
 use crds::v1alpha1::restore::Revisions;
 use serde_json::json;
@@ -174,13 +175,21 @@ impl Plan {
 
         let mut objects = directory.read_yaml::<List<Object>>(&saved.resources)?.items;
         let resource = objects.extract_if(.., |one| one.kind == "Validator" || one.kind == "Miner").next();
-        let resource = resource.context("the backup lacks its Validator or Miner")?;
+        let mut resource = resource.context("the backup lacks its Validator or Miner")?;
         let target = Target::of(kubectl, serde_json::from_value(json!(resource))?);
-        let target = match target.reload()? {
+        let mut target = match target.reload()? {
             Some(live) => live.until_holds_are_known(request.timeout)?,
             None => target,
         };
-        let (holds, volumes) = (target.read_holds()?.holds, Volumes::find(&target, &saved)?);
+        let holds = target.read_holds()?.holds;
+        // A deleted Validator returns to the volumes that it used last.
+        if let Some(number) = holds.active_replica
+            && target.workload.metadata.uid.is_none()
+        {
+            resource.annotate(ACTIVE_REPLICA, &number.to_string());
+            target.workload.metadata.annotations.clone_from(&resource.metadata.annotations);
+        }
+        let volumes = Volumes::find(&target, &saved)?;
         let step = step(&target, &saved, &holds, &volumes, request)?;
         let is_same_cluster = volumes.is_any_saved || (saved.cluster.is_some() && saved.cluster == self.cluster);
         // Whoever has suspended the workload without `stop` may have started a copy elsewhere.

@@ -196,3 +196,15 @@ async fn hold_lasts_as_long_as_the_volume() {
         }
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn validator_that_had_switched_over_continues_on_the_same_volumes() {
+    let switched = |workload: &mut Value| workload["metadata"]["annotations"][labels::ACTIVE_REPLICA] = json!("1");
+    let world = World::with_state(switched).await;
+    let volumes = || world.server.get(POD).unwrap()["spec"]["volumes"].take();
+    let before = volumes();
+    assert!(before.to_string().contains("data-validator-v1.1."), "{before}");
+    world.delete().await;
+    world.apply("second", |_| {}).await;
+    assert_eq!(volumes(), before);
+}
