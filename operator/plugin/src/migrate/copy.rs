@@ -22,7 +22,7 @@ use k8s_openapi::api::core::v1::{Container, PersistentVolumeClaim};
 use self::archive::Packer;
 pub(super) use self::destination::destination;
 pub(crate) use self::destination::split_container;
-use self::destination::{path_in_pod, volume_roots};
+use self::destination::{path_in_pod, volume_roots, with_origins};
 pub(crate) use self::report::{Cause, Omission, Report};
 use self::rules::Rules;
 pub(crate) use self::rules::{Pass, is_package_metadata};
@@ -159,7 +159,7 @@ fn send(
     }
 
     let steps = if request.is_prepared { Vec::new() } else { prepare::installation(pod) };
-    let spec = prepare::manifest(pod, &BTreeSet::new(), container.clone(), steps);
+    let spec = prepare::manifest(pod, &BTreeSet::new(), with_origins(container)?, steps);
     let start = || VolumePod::start(target, Purpose::Write, &spec, timeout);
     let report = arrival.write(timeout, start, |volumes| {
         let activity = format!("{}: copying {}", target.workload.reference(), request.to);

@@ -32,13 +32,10 @@ pub(super) fn container_name(volume: usize) -> String {
 pub(crate) fn of_volumes(pod: &PodSpec, volumes: &[&str], settings: impl Fn(&str) -> Settings) -> Result<PodSpec> {
     let mut made = beside(pod);
     for (position, volume) in volumes.iter().enumerate() {
-        // Escape `$`, because the kubelet expands `$(NAME)` in environment variables.
-        let settings = serde_json::to_string(&settings(volume))?.replace('$', "$$");
-        let variable = EnvVar { name: Settings::VARIABLE.into(), value: Some(settings), value_from: None };
         made.containers.push(Container {
             name: container_name(position),
             volume_mounts: Some(vec![mount(volume, DIRECTORY), mount(BUFFER, "/tmp")]),
-            env: Some(vec![variable]),
+            env: Some(vec![variable(&settings(volume))?]),
             ..reader_of(pod, volume)?
         });
     }
@@ -51,6 +48,13 @@ pub(crate) fn of_volumes(pod: &PodSpec, volumes: &[&str], settings: impl Fn(&str
         made.node_selector.clone_from(&pod.node_selector);
     }
     Ok(made)
+}
+
+/// Returns the environment variable that passes the settings to the sidecar's `state` commands.
+pub(crate) fn variable(settings: &Settings) -> Result<EnvVar> {
+    // Escape `$`, because the kubelet expands `$(NAME)` in environment variables.
+    let value = serde_json::to_string(settings)?.replace('$', "$$");
+    Ok(EnvVar { name: Settings::VARIABLE.into(), value: Some(value), value_from: None })
 }
 
 /// Returns an idle sidecar container that runs as a user who can read the volume.

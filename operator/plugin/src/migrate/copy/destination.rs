@@ -1,14 +1,16 @@
 //! Finds the volumes behind a `[CONTAINER:]PATH`, and mounts them in a temporary pod.
 
+use std::collections::BTreeSet;
 use std::path::{Component, Path, PathBuf};
 
 use anyhow::{Context as _, Result, ensure};
 use k8s_openapi::api::core::v1::{Container, PodSpec, VolumeMount};
+use sidecar_data::Settings;
 
 use super::rules::plain;
 use crate::cluster::pod_spec::{self, containers, mounts};
 use crate::cluster::storage;
-use crate::volume::manifest::{DIRECTORY, idle_sidecar};
+use crate::volume::manifest::{DIRECTORY, idle_sidecar, variable};
 
 /// Splits `CONTAINER:PATH`.
 pub(crate) fn split_container(text: &str) -> Option<(&str, &str)> {
@@ -74,4 +76,16 @@ pub(super) fn volume_roots(pod: &PodSpec, container: &Container) -> Vec<(PathBuf
     let group = pod.security_context.as_ref().and_then(|security| u64::try_from(security.fs_group?).ok());
     let whole = mounts(container).filter(|mount| mount.sub_path.is_none());
     whole.filter_map(|mount| Some((plain(mount.mount_path.strip_prefix(DIRECTORY)?), group?))).collect()
+}
+
+/// Also mounts each volume of the container from [`destination`] as a whole, so that it can record its data's origin.
+pub(super) fn with_origins(container: &Container) -> Result<Container> {
+    let (mut extended, mut settings) = (container.clone(), Settings::default());
+    for volume in mounts(container).map(|mount| &mount.name).collect::<BTreeSet<_>>() {
+        let path = format!("/var/lib/mycelium-volumes/{volume}");
+        extended.volume_mounts.get_or_insert_default().push(pod_spec::mount(volume, &path));
+        settings.merged_volumes.push(path.into());
+    }
+    extended.env = Some(vec![variable(&settings)?]);
+    Ok(extended)
 }
