@@ -14,6 +14,7 @@ use crate::cluster::control::{Control as _, Seen};
 use crate::cluster::kubectl::Kubectl;
 use crate::cluster::pod_spec::{spec, state_volume};
 use crate::cluster::target::Target;
+use crate::cluster::wait::Timeout;
 use crate::migrate::first_start;
 use crate::output;
 use crate::volume::pod::{Purpose, VolumePod};
@@ -84,6 +85,16 @@ pub(crate) fn run(
         );
     }
     Ok(target)
+}
+
+/// Completes the exchange of files in which a restore was interrupted, if there is one. The state volume then has either
+/// all of the old files or all of the new ones.
+pub(crate) fn settle(target: &Target, timeout: &Timeout) -> Result<()> {
+    if !target.workload.has_state() {
+        return Ok(());
+    }
+    let pod = VolumePod::of_state(target, Purpose::Write, timeout)?;
+    pod.state(&["switch"], None, Stdio::null()).context("cannot complete the interrupted restore")
 }
 
 /// Returns whether an archive contains a file that a restore would write.

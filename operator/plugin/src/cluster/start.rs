@@ -20,11 +20,13 @@ pub(crate) enum Started {
     AwaitsData,
 }
 
-/// Lets the workload run. `check_ports` runs before a first start. Returns the risks that `force` has overruled.
+/// Lets the workload run. `check_ports` runs before a first start, and `settle_files` before the hold of an unfinished
+/// restore is ended. Returns the risks that `force` has overruled.
 pub(crate) fn start(
     control: &impl Control,
     force: bool,
     check_ports: impl FnOnce() -> Result<()>,
+    settle_files: impl Fn() -> Result<()>,
 ) -> Result<(Started, Vec<String>)> {
     let name = control.name();
     let seen = control.observe()?.with_context(|| format!("{name} was deleted"))?;
@@ -49,6 +51,7 @@ pub(crate) fn start(
         let taken = Taken::take(control, *reason, |_, _| Ok(()))?;
         if *reason == HoldReason::Restoring {
             control.remove_pods(Pods::All)?;
+            settle_files()?;
         }
         taken.release(control, |_| ())?;
     }

@@ -3,6 +3,7 @@
 use anyhow::Result;
 use crds::v1alpha1::conditions::READY;
 
+use crate::backup::restore_state;
 use crate::cluster::kubectl::Kubectl;
 use crate::cluster::start::{self, Started};
 use crate::cluster::target::Target;
@@ -37,7 +38,8 @@ pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
     if !target.workload.is_suspended() {
         target.check_managed()?;
     }
-    let (started, risks) = start::start(&target, args.force, || refuse_taken_ports(&target))?;
+    let settle_files = || restore_state::settle(&target, &args.wait.timeout);
+    let (started, risks) = start::start(&target, args.force, || refuse_taken_ports(&target), settle_files)?;
     for risk in risks {
         output::note(&format!("warning: {risk}"));
     }

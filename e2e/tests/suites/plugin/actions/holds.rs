@@ -70,7 +70,14 @@ fn killed_restore_holds_the_validator_until_it_is_repeated() -> Result<()> {
 
     succeeds(subnet, &restore)?;
     ensure!(scores(subnet)? == "saved");
-    until_holds(subnet, VALIDATOR, &[])
+    until_holds(subnet, VALIDATOR, &[])?;
+
+    // A user who has named the wrong archive interrupts the restore, and keeps the files.
+    write_scores(subnet, "newest")?;
+    Paused::start(subnet, POD, &restore)?.kill();
+    succeeds(subnet, &["start", "validator", "--force"])?;
+    ensure!(scores(subnet)? == "newest");
+    Ok(())
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Reads the output of `state pack`. Code in the pod chose the file names in the archive, so they are untrusted.
+//! Reads the output of `state export`. Code in the pod chose the file names in the archive, so they are untrusted.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};

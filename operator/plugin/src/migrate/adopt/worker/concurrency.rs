@@ -123,7 +123,7 @@ impl Process<'_> {
     fn run(&self, command: Command) -> Result<()> {
         match command {
             Command::Stop => suspension::stop(self).map(drop),
-            Command::Start => start::start(self, false, || Ok(())).map(drop),
+            Command::Start => start::start(self, false, || Ok(()), || Ok(())).map(drop),
             Command::Backup => self.back_up(),
             Command::RestoreState => self.restore(Afterwards::Nothing),
             Command::RestoreAll | Command::Confirm => {
