@@ -41,4 +41,3 @@ pub mod config;
 pub mod telemetry;
 
 pub use program::main;
-use sidecar_signer as signer;

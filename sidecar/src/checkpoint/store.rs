@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use sidecar_consensus::{ConsensusManager, RequestError, Writer};
 use sidecar_data::format_size;
+use sidecar_signer::{Cipher, NotHeld, Signer};
 use sidecar_store::access::{Access, CHECKPOINTS};
 use sidecar_store::keyspace::{
     Command, Compare, CompareResult, CompareTarget, Delete, KeyRange, KeyValue, Keyspace, KeyspaceError,
@@ -24,7 +25,6 @@ use sidecar_util::NetUid;
 use tokio::time::timeout;
 
 use super::{Checkpoint, NewestCheckpointBody, PublishRequest, VERSION};
-use crate::signer::{Cipher, NotHeld, Signer};
 
 /// Maximum time to wait for a majority of the group to confirm a read. An election within one region takes less than
 /// two seconds.
