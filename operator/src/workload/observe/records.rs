@@ -100,6 +100,10 @@ fn volumes_of_records(ctx: &Context, workload: &Workload, observed: &Observed) -
     let key = &workload.key;
     let of_state = volumes::claims_named(ctx, workload, &claim::program_name(key));
     let mut owners: Vec<OwnerReference> = of_state.iter().filter_map(as_owner).collect();
+    // Even if they are gone: the records must not say that the data has arrived on a volume that is created later.
+    if workload.spec.state.is_some() {
+        return owners;
+    }
     if owners.is_empty() {
         owners.extend(observed.imported_claim.as_ref().and_then(as_owner));
     }

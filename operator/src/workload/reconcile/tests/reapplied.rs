@@ -208,3 +208,14 @@ async fn validator_that_had_switched_over_continues_on_the_same_volumes() {
     world.apply("second", |_| {}).await;
     assert_eq!(volumes(), before);
 }
+
+#[tokio::test]
+async fn records_do_not_pass_to_other_volumes_when_the_data_is_deleted_first() {
+    let world = World::with_state(|_| {}).await;
+    world.take(HoldReason::MigrationReverted);
+    world.settle().await;
+    world.server.remove(&format!("{CORE}/persistentvolumeclaims/data-validator-v1"));
+    world.settle().await;
+    world.delete().await;
+    assert!(world.server.get(HISTORY).is_none() && world.server.get(RECORD).is_none());
+}
