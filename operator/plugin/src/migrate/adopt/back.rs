@@ -23,6 +23,7 @@ use super::record::{self, Migration, Stage};
 use super::worker::say;
 use super::{Args, Check, compose, decide, follow, restart};
 use crate::cluster::kubectl::Kubectl;
+use crate::cluster::operator;
 use crate::cluster::target::{self, annotation};
 use crate::cluster::workload::Workload;
 use crate::host;
@@ -62,6 +63,7 @@ pub(super) fn run(kubectl: &Kubectl, args: &Args, record: &Migration) -> Result<
     }
 
     if stage == Stage::Returning {
+        operator::check_knows_holds(kubectl)?;
         for transfer in &record.transfers {
             summary.row("copies", format!("the pod's changes in {} back to this machine", transfer.to));
         }

@@ -11,11 +11,13 @@ use sidecar_data::PackRequest;
 
 use crate::cluster::pod_spec;
 use crate::cluster::space::Reserve;
+use crate::cluster::storage;
 use crate::cluster::target::Target;
 use crate::cluster::wait::Timeout;
 use crate::migrate::copy;
 use crate::migrate::prepare;
 use crate::volume;
+use crate::volume::manifest::idle_sidecar;
 use crate::volume::pod::{Purpose, VolumePod};
 use crate::volume::transfer::Download;
 
@@ -51,7 +53,11 @@ pub(crate) fn fetch(
     timeout: &Timeout,
 ) -> Result<PathBuf> {
     let pod = pod_spec::spec(pod)?;
-    let (path, sidecar) = copy::destination(pod, request.path, &[], request.is_file)?;
+    let (path, mut sidecar) = copy::destination(pod, request.path, &[], request.is_file)?;
+    // A former pod can have the sidecar of an earlier release.
+    let current = idle_sidecar(&storage::model_pod(target)?, None)?;
+    sidecar.image = current.image;
+    sidecar.image_pull_policy = current.image_pull_policy;
     let path = path.strip_prefix("/").unwrap_or(&path);
     let spec = prepare::manifest(pod, &BTreeSet::new(), sidecar, Vec::new());
     let volumes = VolumePod::start(target, Purpose::Revert, &spec, timeout)?;
