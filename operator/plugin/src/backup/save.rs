@@ -135,6 +135,15 @@ impl Saver<'_> {
             ensure!(has_same_code, "it was updated during the copy: try again");
             Ok(archives)
         };
+        let copy_stopped = |failures: &mut Failures| {
+            let copied = volume::read_stopped(target, &pod.name, self.timeout, || export(true));
+            failures.check(name, target.until_released(self.timeout, READY));
+            copied
+        };
+        // Take over the hold of a killed backup, which would otherwise expire in the middle of this copy.
+        if Seen::of(target).hold(HoldReason::BackingUp).is_some() {
+            return copy_stopped(failures);
+        }
         let archives = volume::read(target, || export(!target.may_run()))?;
         if !target.may_run() {
             ensure!(has_stayed_stopped(target)?, "its pod started during the copy: try again");
@@ -156,9 +165,7 @@ impl Saver<'_> {
         });
         may_stop.context("--stop cannot stop it")?;
         output::note(&format!("stopping {} for its copy", target.workload.reference()));
-        let copied = volume::read_stopped(target, &pod.name, self.timeout, || export(true));
-        failures.check(name, target.until_released(self.timeout, READY));
-        copied
+        copy_stopped(failures)
     }
 
     fn export(

@@ -101,7 +101,10 @@ fn killed_backup_ends_by_itself_and_no_copy_changes_the_spec() -> Result<()> {
     ensure!(temporary_pods()?.is_empty(), "the validator has started beside the backup's pod");
     subnet.until_condition(&format!("pod/{POD}"), "Ready", "True")?;
 
+    // A backup that is repeated at once takes the hold over, and ends it.
+    Paused::start(subnet, POD, &backup)?.kill();
     succeeds(subnet, &backup)?;
+    ensure!(pod(subnet).is_ok(), "the validator is still stopped");
     succeeds(subnet, &["restore", "state", "validator", text(&archive)?, "--replace"])?;
     ensure!(scores(subnet)? == "saved");
     ensure!(generation()? == before, "the spec was changed");
