@@ -70,6 +70,9 @@ pub struct Hold {
     /// While waiting for data: whether `adopt` brings the data, so that the old process may still be running.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_migration: bool,
+    /// While restoring: whether the command is `restore all`, which also writes other volumes, the history and the store.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_restore_all: bool,
 }
 
 /// The record in a workload's ConfigMap. Once created, it is only deleted with the workload's volumes.
@@ -114,6 +117,7 @@ impl Hold {
             unfinished: BTreeSet::new(),
             has_data: false,
             is_migration: false,
+            is_restore_all: false,
         }
     }
 

@@ -17,7 +17,7 @@ pub(crate) mod pod;
 pub(crate) mod transfer;
 
 use anyhow::{Context as _, Result, ensure};
-use crds::v1alpha1::hold::{HoldReason, Holds};
+use crds::v1alpha1::hold::{Hold, HoldReason, Holds};
 
 use crate::cluster::control::{Control, Pods};
 use crate::cluster::hold::{self, Taken};
@@ -71,9 +71,14 @@ pub(crate) fn replace(
     afterwards: Afterwards,
     stream: impl FnOnce() -> Result<()>,
 ) -> Result<()> {
-    let (name, seen) = (control.name(), control.observe()?.unwrap_or_default());
-    let taken = Taken::take(control, HoldReason::Restoring, |holds, hold| {
-        ensure!(!seen.awaits_migration(holds), "{name} is being migrated: let `kubectl mycelium adopt` finish first");
+    let name = control.name();
+    let taken = take_for_restore(control, |_, hold| {
+        let is_restore_all = afterwards != Afterwards::Nothing;
+        ensure!(
+            is_restore_all || !hold.is_restore_all,
+            "`restore all` has not finished with {name}, whose volumes may not match each other: repeat that command"
+        );
+        hold.is_restore_all = is_restore_all;
         hold.has_data = false;
         Ok(())
     })?;
@@ -102,6 +107,24 @@ pub(crate) fn replace(
     };
     finish()
         .with_context(|| format!("the files are restored, but {name} may stay stopped until you repeat the restore"))
+}
+
+/// Holds a workload for the remaining steps of `restore all`, without changing its files.
+pub(crate) fn keep(control: &impl Control) -> Result<()> {
+    take_for_restore(control, |holds, hold| {
+        hold.is_restore_all = true;
+        hold.has_data = true;
+        hold::refuse_half_restored(&control.name(), holds)
+    })?;
+    Ok(())
+}
+
+fn take_for_restore(control: &impl Control, prepare: impl Fn(&Holds, &mut Hold) -> Result<()>) -> Result<Taken> {
+    let (name, seen) = (control.name(), control.observe()?.unwrap_or_default());
+    Taken::take(control, HoldReason::Restoring, |holds, hold| {
+        ensure!(!seen.awaits_migration(holds), "{name} is being migrated: let `kubectl mycelium adopt` finish first");
+        prepare(holds, hold)
+    })
 }
 
 /// Ends the wait of an imported workload after a restore, unless a copy to one of its other volumes is incomplete.

@@ -199,7 +199,12 @@ impl Plan {
             && matches!(suspension, None | Some(Suspension::Stop));
         let is_confirmed =
             request.flags.old_server_is_off || ran_here || holds.get(HoldReason::RestoringStore).is_some();
-        let is_held = matches!(step, Step::Create | Step::Replace) || stages::is_pending(&holds, suspension);
+        let is_held = step != Step::Keep || stages::is_pending(&holds, suspension);
+        if ran_here && target.workload.metadata.uid.is_none() && !saved.is_suspended {
+            self.notes.insert(format!(
+                "{name} starts at once: make sure that it has not moved to pm2, Docker or another server."
+            ));
+        }
         let history = target.kubectl.find::<Object>(&format!("configmap/{}", save::history_name(&target)))?;
         let has_history = history.is_some();
         let keeps_history = has_history && matches!(step, Step::Keep | Step::Recreate);

@@ -59,6 +59,9 @@ pub(super) fn run(
             write_workload(plan, resource)?;
         }
         Step::Recreate => {
+            if plan.is_confirmed {
+                volume::keep(&target)?;
+            }
             if plan.takes_newest(request) || !plan.has_history {
                 write_history(&target, &revisions)?;
             }

@@ -8,11 +8,11 @@ use std::collections::BTreeMap;
 use anyhow::{Context as _, Result};
 use crds::v1alpha1::Network;
 use crds::v1alpha1::conditions::READY;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::directory::Directory;
 use super::index::StoredFile;
-use super::plan::WorkloadPlan;
+use super::plan::{Step, WorkloadPlan};
 use super::{Failures, IN_PROGRESS, RESTORED_FROM, Request, say, stages, store};
 use crate::cluster::storage;
 use crate::cluster::target::Target;
@@ -66,7 +66,13 @@ fn restore_store(
     if progress == Some(&snapshot.sha256) {
         return Ok(());
     }
-    let has_keys = network.status.as_ref().and_then(|status| status.group.as_ref()).is_some_and(|group| group.has_keys);
+    let mut has_keys =
+        network.status.as_ref().and_then(|status| status.group.as_ref()).is_some_and(|group| group.has_keys);
+    // A Network that was deleted too does not know the keys that are still on a sidecar's volume.
+    for workload in workloads.iter().filter(|one| one.step == Step::Recreate && one.target.workload.is_validator()) {
+        let claim = format!("persistentvolumeclaim/state-{}", workload.target.object_name());
+        has_keys |= workload.target.kubectl.find::<Value>(&claim)?.is_some();
+    }
     let has_other_owners = network.shares_group() || network.spec.group.join.is_some();
     if has_other_owners || (has_keys && progress.is_none_or(|progress| progress != IN_PROGRESS)) {
         say(&format!(

@@ -174,7 +174,9 @@ fn for_hold(workload: &Workload, problem: &Problem, with_flags: impl Fn(&[&str])
             " # the pod is waiting for its data: next, stop the old process, and run `copy` and `start`",
         ),
         HoldReason::MigrationReverted => (&["adopt"], " # lists what can be migrated"),
-        HoldReason::Restoring => (&["restore", "state", &name, "ARCHIVE", "--replace"], " # or repeat `restore all`"),
+        HoldReason::Restoring => {
+            (&["restore", "state", &name, "ARCHIVE", "--replace"], " # if it was `restore all`, repeat that instead")
+        }
         HoldReason::RestoreUnconfirmed | HoldReason::RestoringStore => {
             (&["restore", "all", "DIRECTORY", &name, "--old-server-is-off"], " # once no other server runs it")
         }
