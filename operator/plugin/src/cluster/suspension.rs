@@ -56,6 +56,12 @@ impl Suspension {
     }
 }
 
+/// Returns whether `stop` has suspended the workload, and no revert or restore had done so before.
+pub(crate) fn is_only_stopped(workload: &Workload) -> bool {
+    let has_other_reason = [REVERTED, AWAITS_START].into_iter().any(|name| workload.annotation(name).is_some());
+    Suspension::of(workload) == Some(Suspension::Stop) && !has_other_reason
+}
+
 /// Suspends the workload until `start`. Returns its previous suspension.
 pub(crate) fn stop(control: &impl Control) -> Result<Option<Suspension>> {
     change(control, |now| match now {

@@ -93,7 +93,9 @@ impl Target {
         }
         match self.until_ready(timeout, cause, |now, _| Ok(now.may_run())) {
             Err(_) if self.now().is_ok_and(|now| now.workload.is_suspended()) => {
-                output::note(&format!("{name} stays suspended: `kubectl mycelium start {name}` resumes it"));
+                output::note(&format!(
+                    "{name} stays suspended: `kubectl mycelium start {name}` resumes it, unless another copy may be running"
+                ));
                 Ok(None)
             }
             ready => ready.map(Some),

@@ -2,10 +2,12 @@
 
 use anyhow::Result;
 use crds::v1alpha1::conditions::READY;
+use crds::v1alpha1::hold::HoldReason;
 
 use crate::backup::restore_state;
 use crate::cluster::kubectl::Kubectl;
 use crate::cluster::start::{self, Started};
+use crate::cluster::suspension;
 use crate::cluster::target::Target;
 use crate::cluster::wait::Wait;
 use crate::migrate::first_start::refuse_taken_ports;
@@ -33,7 +35,11 @@ pub(crate) struct Args {
 }
 
 pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
-    let target = Target::find_for_hold(kubectl, &args.name, &args.wait.timeout)?;
+    let mut target = Target::find(kubectl, &args.name)?;
+    // `stop` works with every operator, so undoing it must work too.
+    if !suspension::is_only_stopped(&target.workload) {
+        target = target.until_holds_are_known(&args.wait.timeout)?;
+    }
     target.check_not_paused()?;
     if !target.workload.is_suspended() {
         target.check_managed()?;
@@ -44,8 +50,12 @@ pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
         output::note(&format!("warning: {risk}"));
     }
     match started {
+        Started::Already if target.workload.status.holds.iter().any(|hold| hold.reason == HoldReason::BackingUp) => {
+            target.say("is stopped for a backup, and starts when that ends")
+        }
         Started::Already => target.say("is not waiting for this command"),
-        Started::AwaitsData => target.say("resumed, and is waiting for its data: run `copy`, and then `start` again"),
+        Started::AwaitsData => target
+            .say("resumed, and is waiting for its data: repeat `adopt`, or run `start` again once `copy` has finished"),
         Started::Now if args.wait.is_on && target.until_released(&args.wait.timeout, READY)?.is_none() => {
             target.say("resumed, but does not run yet")
         }

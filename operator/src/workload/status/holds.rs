@@ -51,11 +51,13 @@ pub(super) fn suspended(workload: &Workload) -> Verdict {
     }
     let name = name(workload);
     let message = if workload.annotations.contains_key(labels::STOPPED) {
-        format!("the resource is suspended: `kubectl mycelium start {name}` resumes it")
+        format!(
+            "the resource is suspended: `kubectl mycelium start {name}` resumes it, unless another copy may be running"
+        )
     } else {
         format!(
-            "the resource is suspended: once no other process uses its hotkey, set spec.suspend to false, \
-             or run `kubectl mycelium start {name} --force`"
+            "the resource is suspended: once no other process uses its hotkey, \
+             run `kubectl mycelium start {name} --force`"
         )
     };
     Verdict { reason: reason::SUSPENDED.into(), ..Verdict::yes(message) }
