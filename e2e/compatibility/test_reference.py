@@ -37,7 +37,7 @@ def test_help_shows_no_value_of_a_variable(monkeypatch: pytest.MonkeyPatch) -> N
 
 
 def test_each_reason_is_described_and_exists() -> None:
-    directories = ("sidecar/src", "sidecar/metagraph/src", "sidecar/util/src")
+    directories = ("sidecar/src", "sidecar/signer/src", "sidecar/metagraph/src", "sidecar/util/src")
     sidecar = "\n".join(sources.rust_source(sources.ROOT / directory) for directory in directories)
     operator = sources.rust_source(sources.ROOT / "operator/src")
     places = re.findall(r"fn reason\(&self\) -> &'static str \{.*?\n    \}", sidecar, re.DOTALL)

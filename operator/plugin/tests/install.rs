@@ -92,7 +92,7 @@ fn old_sidecars_pods_and_records_are_listed_with_their_fix() -> Result<()> {
         (pinned as fn(&mut Value), "kubectl patch validator/first -n default --type=merge"),
         (|_| {}, "kubectl patch networks.mycelium.network/default"),
         (upgraded_in_place, "kubectl mycelium restart validator/first -n default"),
-        (suspended, "kubectl mycelium start validator/first -n default"),
+        (suspended, "kubectl edit validator/first -n default"),
     ] {
         for release in ["b397633", "2f496c57"] {
             let text = refusal_over(release, change)?;

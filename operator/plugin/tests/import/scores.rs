@@ -12,16 +12,27 @@ use crate::{PHRASE, Project, has_secret};
 /// The validator is suspended from the start if the file `data/suspended` exists.
 const KUBECTL: &str = r#"#!/bin/sh
 [ ! -e data/suspended ] || cp suspended.json now.json
+store() {
+  printf '%s' "$1" > holds
+  case "$1" in
+    *Restoring*) echo hold >> calls; id=$(sed 's/.*"id\\":\\"\([0-9a-f]*\).*/\1/' holds); sed "s/HOLD_ID/$id/" held.json > now.json ;;
+    *'hasArrived\":true'*) echo arrived >> calls; cp second.json now.json ;;
+    *) echo release >> calls ;;
+  esac
+}
+for last; do :; done
 case "$*" in
-  *"get configmap"*) ;;
+  *"get configmap"*) [ ! -e holds ] || cat holds ;;
   *"pod mycelium-files"*) cat pod.json ;;
   *pod/validator-sn7*) cat now.json; [ -e calls ] || cp first.json now.json ;;
   *"get "*) cat now.json ;;
-  *create*) cat "${3#--filename=}" >> calls ;;
-  *--dry-run* | *"patch persistentvolumeclaim/"*) ;;
-  *exec*) echo copy >> calls; [ ! -e full ] ;;
-  *'"suspend":true'*) echo suspend >> calls; cp suspended.json now.json ;;
-  *patch*) echo resume >> calls; cp second.json now.json ;;
+  *create*)
+    manifest=$(sed 's/"metadata":{/&"resourceVersion":"1",/' "${last#--filename=}")
+    case "$manifest" in *ConfigMap*) store "$manifest" ;; *) echo pod >> calls ;; esac ;;
+  *"patch configmap/"*) store "${last#--patch=}" ;;
+  *--dry-run*) ;;
+  *exec*) echo copy >> calls; [ ! -e exit-code ] || exit "$(cat exit-code)" ;;
+  *patch*) echo edit >> calls ;;
 esac
 "#;
 
@@ -39,11 +50,20 @@ fn restore(file: &str, content: &str, flags: &[&str]) -> (String, Option<String>
     let mut workload = project.import(&["compose.yaml", "--netuid=7", "--with-data=false"]).workload().clone();
     workload["spec"]["template"]["spec"]["containers"][0]["envFrom"] =
         json!([{ "configMapRef": { "name": "validator-sn7-state-restored" } }]);
+    let with_hold = |reason: &str| {
+        let time = "2027-01-01T00:00:00Z";
+        let condition = json!({ "type": "Held", "status": "True", "reason": reason, "lastTransitionTime": time });
+        let hold = json!({ "reason": reason, "id": "HOLD_ID", "owner": "", "since": time });
+        json!({ "conditions": [condition], "holds": [hold] })
+    };
+    let (mut held, released) = (workload.clone(), workload.clone());
+    held["status"] = with_hold("Restoring");
+    workload["status"] = with_hold("WaitingForData");
     let pod = |uid: &str| {
         let spec = json!({
             "nodeName": "m", "volumes": [{ "name": "mycelium-data", "persistentVolumeClaim": { "claimName": "data" } }], "initContainers": [{ "name": "sidecar" }], "containers": [],
         });
-        let status = json!({ "conditions": [{ "type": "Ready", "status": "True" }] });
+        let status = json!({ "conditions": [{ "type": "Ready", "status": "True" }], "containerStatuses": [] });
         json!({ "apiVersion": "v1", "kind": "Pod", "metadata": { "uid": uid }, "spec": spec, "status": status })
     };
     let mut suspended = workload.clone();
@@ -53,7 +73,8 @@ fn restore(file: &str, content: &str, flags: &[&str]) -> (String, Option<String>
         ("now.json", json!([workload])),
         ("first.json", json!([workload, pod("first")])),
         ("suspended.json", json!([suspended])),
-        ("second.json", json!([workload, pod("second")])),
+        ("held.json", json!([held])),
+        ("second.json", json!([released, pod("second")])),
     ] {
         project.write(name, json!({ "items": items }).to_string());
     }
@@ -117,10 +138,14 @@ fn writable_file_is_copied_and_no_copy_overwrites_a_nested_mount() {
 fn program_may_start_only_after_the_copy() {
     let (calls, error) = restore("data/more", "", &[]);
     assert_eq!(error, None);
-    assert_order(&calls, &["suspend", "copy", "validator-sn7-state-restored", "resume"]);
+    assert_eq!(calls, "pod\nhold\ncopy\narrived\n");
 
-    let (calls, error) = restore("full", "", &[]);
-    assert!(error.is_some() && calls.contains("resume") && !calls.contains("ConfigMap"), "{calls}");
+    // The sidecar exits with 3 if it has changed no file. After any other failure, the files may be half-written.
+    for (exit_code, expected) in [("3", "pod\nhold\ncopy\nrelease\n"), ("1", "pod\nhold\ncopy\n")] {
+        let (calls, error) = restore("exit-code", exit_code, &[]);
+        assert!(error.is_some());
+        assert_eq!(calls, expected);
+    }
 }
 
 #[test]
