@@ -18,6 +18,11 @@ pub fn data_claim(pod: &str) -> String {
     format!("{DATA_CLAIM_PREFIX}{pod}")
 }
 
+/// Name of the sidecar's first PVC. `pod` is the name of the validator's or miner's pod.
+pub fn sidecar_claim(pod: &str) -> String {
+    format!("state-{pod}")
+}
+
 /// Name of the PVC that `import` creates for all other volumes.
 pub fn imported_claim(pod: &str) -> String {
     format!("{pod}-volumes")

@@ -70,7 +70,8 @@ pub struct Hold {
     /// While waiting for data: whether `adopt` brings the data, so that the old process may still be running.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_migration: bool,
-    /// While restoring: whether the command is `restore all`, which also writes other volumes, the history and the store.
+    /// While restoring: whether the command is `restore all`, which also writes other volumes, the history and the
+    /// store.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_restore_all: bool,
 }
@@ -85,8 +86,8 @@ pub struct Holds {
     /// Whether the data has arrived, so that the manifest's request to wait for it no longer applies.
     #[serde(default)]
     pub has_arrived: bool,
-    /// The replica whose volumes have the newest data, unless it is the first. A Validator that is applied again has lost
-    /// its own note of that.
+    /// The replica whose volumes have the newest data, unless it is the first. A Validator that is applied again has
+    /// lost its own note of that.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub active_replica: Option<u8>,
 }

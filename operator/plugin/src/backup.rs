@@ -11,8 +11,8 @@
 //! | [`obstacles`], [`placement`] | Check what a restored workload still needs before it can start |
 //! | [`state`], [`restore_state`], [`store`] | Back up and restore a single volume or store |
 //!
-//! A restore records its progress in holds and annotations, so it can be repeated from any host. A Validator is created only
-//! after its volumes are filled.
+//! A restore records its progress in holds and annotations, so it can be repeated from any host. A Validator is created
+//! only after its volumes are filled.
 
 mod chart;
 mod contents;

@@ -1,8 +1,8 @@
 //! `kubectl mycelium`: installs Mycelium, and imports, inspects and repairs validators and miners.
 //!
 //! `commands` contains each subcommand's arguments and output. The work is done in the layers below it, from top to
-//! bottom: `backup` and `migrate`, `install`, `view`, `volume`, `cluster` and `host`. All of them print through `output`
-//! and `progress`.
+//! bottom: `backup` and `migrate`, `install`, `view`, `volume`, `cluster` and `host`. All of them print through
+//! `output` and `progress`.
 
 mod backup;
 mod cluster;

@@ -87,7 +87,7 @@ pub(crate) fn replace(
         .and_then(|()| taken.until_in_force(control, timeout))
         .and_then(|()| taken.verify(control));
     let has_begun = stopped.is_ok();
-    if let Err(error) = stopped.and_then(|()| stream()) {
+    if let Err(error) = stopped.and_then(|_| stream()) {
         // An earlier restore may have left the files half-written.
         let is_intact = !taken.is_inherited && (!has_begun || error.is::<Unchanged>());
         if is_intact && taken.release(control, |_| ()).is_ok() {
@@ -110,7 +110,7 @@ pub(crate) fn replace(
 }
 
 /// Holds a workload for the remaining steps of `restore all`, without changing its files.
-pub(crate) fn keep(control: &impl Control) -> Result<()> {
+pub(crate) fn hold_without_writing(control: &impl Control) -> Result<()> {
     take_for_restore(control, |holds, hold| {
         hold.is_restore_all = true;
         hold.has_data = true;
@@ -169,8 +169,9 @@ impl<'a, C: Control> Arrival<'a, C> {
         self.control.remove_pods(Pods::All)?;
         self.taken.until_in_force(self.control, timeout)?;
         let pod = start()?;
-        self.taken.verify(self.control)?;
-        read(self.control, || stream(&pod))
+        let holds = self.taken.verify(self.control)?;
+        hold::refuse_half_restored(&self.control.name(), &holds)?;
+        stream(&pod)
     }
 
     /// Marks the copy as no longer incomplete. `has_data` is false if it was given up before it wrote anything.

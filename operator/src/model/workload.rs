@@ -73,7 +73,7 @@ impl WorkloadKey {
 
     /// Returns the name of the PVC for the workload's first hotkey.
     pub(crate) fn claim_name(&self) -> String {
-        format!("state-{}", self.object_name())
+        crds::v1alpha1::files::sidecar_claim(&self.object_name())
     }
 
     /// Returns `namespace/name`, the form shown to users.

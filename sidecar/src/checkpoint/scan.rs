@@ -1,6 +1,7 @@
 //! Copies the data directory into memory for a checkpoint, using [`LiveCopy`].
 //!
-//! A checkpoint needs all of `state.path` from one moment, and fails otherwise. It skips other data that keeps changing.
+//! A checkpoint needs all of `state.path` from one moment, and fails otherwise. It skips other data that keeps
+//! changing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -373,7 +374,8 @@ mod tests {
         }
     }
 
-    /// Returns `PATH=CONTENT` for each file in the checkpoint of a directory that `scripts` change, one before each pass.
+    /// Returns `PATH=CONTENT` for each file in the checkpoint of a directory that `scripts` change, one before each
+    /// pass.
     fn copy(bytes_max: u64, scripts: &[&str]) -> Vec<String> {
         let root = tempfile::tempdir().unwrap();
         fs::create_dir(root.path().join("d")).unwrap();

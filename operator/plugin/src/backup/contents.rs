@@ -9,8 +9,8 @@ use flate2::read::MultiGzDecoder;
 use sidecar_data::volume::origin::{self, Origin};
 use sidecar_data::{Area, Class, DamagedArchive, Exclusions, INTERNAL, SOURCE, Takeover, for_each_tar_entry};
 
-/// Returns the origin record of the archived data, or `None` if the archive has no readable record. Only reads the start
-/// of the archive.
+/// Returns the origin record of the archived data, or `None` if the archive has no readable record. Only reads the
+/// start of the archive.
 pub(super) fn origin(archive: File) -> Option<Origin> {
     struct Stop(Option<Origin>);
 

@@ -2,9 +2,9 @@
 //!
 //! A validator that starts on an empty volume writes fresh scores within minutes, so checking for an empty volume is
 //! not enough. Unless a restore or migration has filled it, a volume also counts as lost if its [`Origin`] names other
-//! data than the archive, if it has a different PVC that no checkpoint has filled, or if a checkpoint has filled it with
-//! less than the archive contains. It remains lost until the user restores it, or passes `--force` after a backup has
-//! reported the loss.
+//! data than the archive, if it has a different PVC that no checkpoint has filled, or if a checkpoint has filled it
+//! with less than the archive contains. It remains lost until the user restores it, or passes `--force` after a backup
+//! has reported the loss.
 
 mod legacy;
 

@@ -93,8 +93,8 @@ impl WorkloadPlan {
         matches!(after, None | Some(Suspension::Restore))
     }
 
-    /// Describes the code that starts. The operator ignores a saved revision that the spec no longer refers to, as after
-    /// an edit that was undone.
+    /// Describes the code that starts. The operator ignores a saved revision that the spec no longer refers to, as
+    /// after an edit that was undone.
     fn describe_revision(&self) -> String {
         let mut workload = self.target.workload.clone();
         if self.step != Step::Keep {
@@ -205,7 +205,7 @@ impl Plan {
                 "{name} starts at once: make sure that it has not moved to pm2, Docker or another server."
             ));
         }
-        let history = target.kubectl.find::<Object>(&format!("configmap/{}", save::history_name(&target)))?;
+        let history = target.kubectl.find::<Object>(&format!("configmap/{}", target.workload.history_name()))?;
         let has_history = history.is_some();
         let keeps_history = has_history && matches!(step, Step::Keep | Step::Recreate);
         let revisions = if keeps_history { save::read_revisions(&target)? } else { saved.revisions.clone() };

@@ -60,7 +60,7 @@ pub(super) fn run(
         }
         Step::Recreate => {
             if plan.is_confirmed {
-                volume::keep(&target)?;
+                volume::hold_without_writing(&target)?;
             }
             if plan.takes_newest(request) || !plan.has_history {
                 write_history(&target, &revisions)?;
@@ -240,7 +240,7 @@ fn missing_images(pod: Pod) -> Progress<Vec<MissingImage>> {
 
 /// Replaces the workload's history, so that the operator starts the saved revision.
 fn write_history(target: &Target, revisions: &Revisions) -> Result<()> {
-    let name = save::history_name(target);
+    let name = target.workload.history_name();
     target.kubectl.run(&["delete", "configmap", &name, "--ignore-not-found"])?;
     let metadata = json!({ "name": name, "labels": { MANAGED_BY: "mycelium" } });
     let data = json!({ REVISIONS: json!(revisions).to_string() });

@@ -87,8 +87,8 @@ pub(crate) fn run(
     Ok(target)
 }
 
-/// Completes the exchange of files in which a restore was interrupted, if there is one. The state volume then has either
-/// all of the old files or all of the new ones.
+/// Completes the exchange of files in which a restore was interrupted, if there is one. The state volume then has
+/// either all of the old files or all of the new ones.
 pub(crate) fn settle(target: &Target, timeout: &Timeout) -> Result<()> {
     if !target.workload.has_state() {
         return Ok(());

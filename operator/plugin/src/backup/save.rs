@@ -9,7 +9,7 @@ use crds::v1alpha1::conditions::READY;
 use crds::v1alpha1::files::{CONTAINER, DATA_VOLUME};
 use crds::v1alpha1::first_start::remove_instructions;
 use crds::v1alpha1::hold::HoldReason;
-use crds::v1alpha1::restore::{HISTORY_SUFFIX, Revisions};
+use crds::v1alpha1::restore::Revisions;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolumeClaim, Pod, PodSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
@@ -279,12 +279,8 @@ fn until_settled(target: &Target, timeout: &Timeout) -> Result<Target> {
     })
 }
 
-pub(super) fn history_name(target: &Target) -> String {
-    format!("{}-{HISTORY_SUFFIX}", target.object_name())
-}
-
 pub(super) fn read_revisions(target: &Target) -> Result<Revisions> {
-    let history: Option<ConfigMap> = target.kubectl.find(&format!("configmap/{}", history_name(target)))?;
+    let history: Option<ConfigMap> = target.kubectl.find(&format!("configmap/{}", target.workload.history_name()))?;
     let data = history.and_then(|history| history.data).unwrap_or_default();
     Revisions::read(&data, &storage::template_images(&target.workload)).context("cannot read its history")
 }

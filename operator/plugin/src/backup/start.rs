@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use anyhow::{Context as _, Result};
 use crds::v1alpha1::Network;
 use crds::v1alpha1::conditions::READY;
+use crds::v1alpha1::files::sidecar_claim;
 use serde_json::{Value, json};
 
 use super::directory::Directory;
@@ -70,7 +71,7 @@ fn restore_store(
         network.status.as_ref().and_then(|status| status.group.as_ref()).is_some_and(|group| group.has_keys);
     // A Network that was deleted too does not know the keys that are still on a sidecar's volume.
     for workload in workloads.iter().filter(|one| one.step == Step::Recreate && one.target.workload.is_validator()) {
-        let claim = format!("persistentvolumeclaim/state-{}", workload.target.object_name());
+        let claim = format!("persistentvolumeclaim/{}", sidecar_claim(&workload.target.object_name()));
         has_keys |= workload.target.kubectl.find::<Value>(&claim)?.is_some();
     }
     let has_other_owners = network.shares_group() || network.spec.group.join.is_some();

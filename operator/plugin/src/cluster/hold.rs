@@ -92,9 +92,11 @@ impl Taken {
         Ok(hold)
     }
 
-    /// Fails if the hold was lost.
-    pub(crate) fn verify(&self, control: &impl Control) -> Result<()> {
-        self.find(&control.name(), &control.read_holds()?.holds).map(drop)
+    /// Returns the workload's current holds. Fails if this one was lost.
+    pub(crate) fn verify(&self, control: &impl Control) -> Result<Holds> {
+        let holds = control.read_holds()?.holds;
+        self.find(&control.name(), &holds)?;
+        Ok(holds)
     }
 
     /// Changes the hold. Fails if it was lost.

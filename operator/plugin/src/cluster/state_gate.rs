@@ -20,10 +20,10 @@ pub(crate) fn volume(pod: &str) -> (Value, Value) {
     (json!({ "name": VOLUME, "configMap": { "name": name(pod) } }), mount)
 }
 
-/// Returns whether the pod template refers to the gate's ConfigMap, and that ConfigMap does not exist yet. This does not
-/// depend on the operator's version.
+/// Returns whether the pod template refers to the gate's ConfigMap, and that ConfigMap does not exist yet. This does
+/// not depend on the operator's version.
 pub(crate) fn is_closed(kubectl: &Kubectl, workload: &Workload) -> Result<bool> {
-    let name = name(&workload.reference().replace('/', "-"));
+    let name = name(&workload.object_name());
     let pod = storage::template(workload);
     let is_mounted = pod.volumes.iter().flatten().filter_map(|one| one.config_map.as_ref()).any(|map| map.name == name);
     if !is_mounted && !is_in_environment(workload) {
@@ -41,7 +41,7 @@ pub(crate) fn is_closed(kubectl: &Kubectl, workload: &Workload) -> Result<bool> 
 
 /// Returns whether a container refers to the gate's ConfigMap in `envFrom`. Such a manifest waits for `restore state`.
 pub(crate) fn is_in_environment(workload: &Workload) -> bool {
-    let (name, pod) = (name(&workload.reference().replace('/', "-")), storage::template(workload));
+    let (name, pod) = (name(&workload.object_name()), storage::template(workload));
     let mut sources = pod.containers.iter().flat_map(|container| container.env_from.iter().flatten());
     sources.any(|source| source.config_map_ref.as_ref().is_some_and(|map| map.name == name))
 }

@@ -149,7 +149,7 @@ impl Target {
 
     /// Returns the name of the workload's pod.
     pub(crate) fn object_name(&self) -> String {
-        format!("{}-{}", self.workload.kind.to_lowercase(), self.workload.name())
+        self.workload.object_name()
     }
 
     pub(crate) fn pod(&self) -> Result<&Pod> {

@@ -1,6 +1,7 @@
 //! A common representation of Validator and Miner resources.
 
 use anyhow::{Context as _, Result, anyhow, bail};
+use crds::v1alpha1::restore::HISTORY_SUFFIX;
 use crds::v1alpha1::{GROUP, WorkloadStatus, home};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, ObjectMeta};
 use serde::Deserialize;
@@ -76,6 +77,16 @@ impl Workload {
     /// Returns `validator/NAME` or `miner/NAME`, which both kubectl and the plugin accept.
     pub(crate) fn reference(&self) -> String {
         format!("{}/{}", self.kind.to_lowercase(), self.name())
+    }
+
+    /// Returns the name that the workload's pod has, whether or not it exists.
+    pub(crate) fn object_name(&self) -> String {
+        format!("{}-{}", self.kind.to_lowercase(), self.name())
+    }
+
+    /// Returns the name of the ConfigMap that stores the workload's history.
+    pub(crate) fn history_name(&self) -> String {
+        format!("{}-{HISTORY_SUFFIX}", self.object_name())
     }
 
     pub(crate) fn is_validator(&self) -> bool {

@@ -18,8 +18,8 @@ use crate::volume::transfer::Data;
 ///
 /// `restore all` verifies the backup, shows a plan, and recreates all validators and miners, or only those that you
 /// name. Each starts with the git commit or image that wrote its data. If the backup comes from another cluster, they
-/// remain suspended until you run the command again with --old-server-is-off. A deleted validator or miner that has left
-/// its volumes gets them back unchanged, unless you pass --replace.
+/// remain suspended until you run the command again with --old-server-is-off. If only the resource was deleted, it is
+/// recreated and its volumes are not changed, unless you pass --replace.
 ///
 /// `restore state` stops the validator or miner, replaces the directories contained in the archive, and starts it
 /// again. FILE can be any .tar.gz archive of a directory. If an imported validator or miner is still waiting for its

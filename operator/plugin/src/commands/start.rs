@@ -26,8 +26,8 @@ use crate::output;
 pub(crate) struct Args {
     /// Validator or miner, as NAME, validator/NAME or miner/NAME.
     name: String,
-    /// Start even if `stop` did not suspend it, or a restore is unfinished. For a first start, start even if no data was
-    /// copied, a copy is incomplete, or another process is listening on one of the pod's ports.
+    /// Start even if `stop` did not suspend it, or a restore is unfinished. For a first start, start even if no data
+    /// was copied, a copy is incomplete, or another process is listening on one of the pod's ports.
     #[arg(long)]
     force: bool,
     #[command(flatten)]

@@ -5,7 +5,7 @@
 
 use anyhow::Result;
 use crds::v1alpha1::GROUP;
-use crds::v1alpha1::restore::{HISTORY_SUFFIX, WORKING_POD};
+use crds::v1alpha1::restore::WORKING_POD;
 use crds::v1alpha1::support::{OLDEST, is_pod_too_old, is_version_too_old};
 use k8s_openapi::api::core::v1::{ConfigMap, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
@@ -52,7 +52,7 @@ fn problem(workload: &Workload, pods: &[Pod], records: &[ConfigMap]) -> Option<S
         return Some(format!("runs a sidecar from before {OLDEST}: {fix}"));
     }
 
-    let name = workload.reference().replace('/', "-");
+    let name = workload.object_name();
     let is_named = |meta: &ObjectMeta, name: &str| {
         meta.namespace.as_deref() == Some(workload.namespace()) && meta.name.as_deref() == Some(name)
     };
@@ -63,7 +63,7 @@ fn problem(workload: &Workload, pods: &[Pod], records: &[ConfigMap]) -> Option<S
         ));
     }
 
-    let record = records.iter().find(|record| is_named(&record.metadata, &format!("{name}-{HISTORY_SUFFIX}")))?;
+    let record = records.iter().find(|record| is_named(&record.metadata, &workload.history_name()))?;
     let recorded: Pod = serde_json::from_str(record.data.as_ref()?.get(WORKING_POD)?).ok()?;
     if !is_pod_too_old(&recorded) {
         return None;

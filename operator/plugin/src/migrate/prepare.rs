@@ -49,8 +49,8 @@ pub(crate) fn prepare(target: &Target, check: &load_check::Flags, space: Space, 
     let start = || VolumePod::start(&target, Purpose::Write, &spec, timeout);
     arrival.write(timeout, start, |prepared| {
         check.report(&prepared.get()?).inspect_err(|_| {
-            // Print the installer's warnings, because only its log says why a package is missing, and the log is deleted
-            // with the pod.
+            // Print the installer's warnings, because only its log says why a package is missing, and the log is
+            // deleted with the pod.
             let log = target.kubectl.run(&["logs", &prepared.name, "--container", source::INSTALL]);
             for line in log.unwrap_or_default().lines().filter(|line| line.starts_with("warning: cannot install")) {
                 output::note(line);

@@ -34,7 +34,8 @@ pub(crate) enum Purpose {
     History,
     ImageCheck,
     Revert,
-    /// These pods are only removed under a hold, so that a command that fails its checks does not end a running restore.
+    /// These pods are only removed under a hold, so that a command that fails its checks does not end a running
+    /// restore.
     Write,
 }
 
@@ -102,8 +103,8 @@ impl VolumePod {
         exec(&self.kubectl, &self.name, &[&["state"], args, &["--dir", DIRECTORY]].concat(), input, result)
     }
 
-    /// Runs a `mycelium-sidecar state` command on the volume at this index in [`manifest::of_volumes`]. Returns the command's
-    /// standard error.
+    /// Runs a `mycelium-sidecar state` command on the volume at this index in [`manifest::of_volumes`]. Returns the
+    /// command's standard error.
     pub(crate) fn state_at(&self, volume: usize, args: &[&str], input: Option<Stdio>, result: Stdio) -> Result<String> {
         let args = [&["state"], args, &["--dir", DIRECTORY]].concat();
         exec_in(&self.kubectl, (&self.name, &container_name(volume)), &args, input, result)

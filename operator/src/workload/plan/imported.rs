@@ -1,8 +1,8 @@
 //! Plans the two objects that a manifest from `kubectl mycelium import` uses, but does not contain. Pure.
 //!
 //! - The PVC for the imported volumes. If it were in the manifest, `kubectl delete -f` would delete its data.
-//! - The gate: a ConfigMap that the template refers to, so that the pod waits for its data under every operator version.
-//!   It is created once the workload no longer waits.
+//! - The gate: a ConfigMap that the template refers to, so that the pod waits for its data under every operator
+//!   version. It is created once the workload no longer waits.
 
 use crds::v1alpha1::files::imported_claim;
 use crds::v1alpha1::first_start::gate;

@@ -1,4 +1,5 @@
-//! Streams the files that have changed since a migration, so that it can be reverted. No process may be writing to them.
+//! Streams the files that have changed since a migration, so that it can be reverted. No process may be writing to
+//! them.
 
 use std::io::{self, Write};
 use std::os::unix::fs::MetadataExt as _;

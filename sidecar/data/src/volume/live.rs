@@ -1,8 +1,8 @@
 //! Copies the validator's files while the validator is running. Checkpoints and backups both use this algorithm.
 //!
 //! Passes over the directory copy the files that have changed, with a pause between two passes, until a pass finds no
-//! changes. The result is then a point-in-time copy. SQLite databases are copied separately, under their locks. There is
-//! no way to tell whether the validator has finished writing a file. If it stops in the middle of a file for longer
+//! changes. The result is then a point-in-time copy. SQLite databases are copied separately, under their locks. There
+//! is no way to tell whether the validator has finished writing a file. If it stops in the middle of a file for longer
 //! than the pause, the copy contains what a crash would have left.
 //!
 //! The [`Destination`] decides when to give up on files that keep changing, and how much a repeated copy costs:

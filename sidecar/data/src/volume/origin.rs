@@ -89,7 +89,8 @@ impl Origin {
         self.takeovers.drain(..self.takeovers.len().saturating_sub(TAKEOVERS_MAX));
     }
 
-    /// Replaces the record of the volume at `root`, unless a newer release has written it. The validator may be running.
+    /// Replaces the record of the volume at `root`, unless a newer release has written it. The validator may be
+    /// running.
     pub fn write(&self, root: &Path) -> anyhow::Result<()> {
         read(root)?;
         let (top, record) = (File::open(root)?, Self { version: VERSION, ..self.clone() });

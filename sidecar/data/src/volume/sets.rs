@@ -8,7 +8,8 @@
 //! | `NAME-TIME` | An earlier set with one of these names. `retention` decides how many are kept |
 //!
 //! A set contains a directory for each area, a [`Description`], and an `id` file, which prevents a rollback from
-//! restoring the copy of an earlier update. `skipped` watches the data that was too large for it. The names show how to resume an exchange after a crash:
+//! restoring the copy of an earlier update. `skipped` watches the data that was too large for it. The names show how to
+//! resume an exchange after a crash:
 //!
 //! | name | meaning | next step |
 //! |---|---|---|

@@ -100,8 +100,8 @@ impl Staging {
 
     /// Adds entries to the existing directory `root`, which keeps all other files. A failure leaves a partial result.
     pub fn merge(root: &Path) -> io::Result<Self> {
-        // Files from a pm2 app arrive owned by root. If the image runs as another user, give them to that user, who owns
-        // the git checkout.
+        // Files from a pm2 app arrive owned by root. If the image runs as another user, give them to that user, who
+        // owns the git checkout.
         let root_uid = root.join("code/subnet/.git").symlink_metadata().map_or(0, |checkout| checkout.uid());
         let merge = Merge { sets_owners: rustix::process::geteuid().is_root(), root_uid };
         Ok(Self { root: Some(root.canonicalize()?), merge: Some(merge), ..Self::default() })

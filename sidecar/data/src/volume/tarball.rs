@@ -6,8 +6,8 @@
 //!
 //! A backup also contains the volume's [`Origin`], which no restore extracts.
 //!
-//! In a backup, the content of each large file is a separate gzip member. An unchanged model therefore has the same bytes in every
-//! archive, and a tool such as restic stores it only once.
+//! In a backup, the content of each large file is a separate gzip member. An unchanged model therefore has the same
+//! bytes in every archive, and a tool such as restic stores it only once.
 
 use std::collections::BTreeMap;
 use std::io::{self, BufWriter, ErrorKind, Read, Write};

@@ -49,8 +49,8 @@ pub(crate) struct ExportArgs {
     /// Write a JSON report to standard error instead of warnings
     #[arg(long)]
     report: bool,
-    /// Export only the changes in this file or directory, relative to --dir, without a size limit. A missing path is not
-    /// an error. Stop the validator or miner first
+    /// Export only the changes in this file or directory, relative to --dir, without a size limit. A missing path is
+    /// not an error. Stop the validator or miner first
     #[arg(long, requires = "newer_than", conflicts_with_all = ["all", "max_mib", "stopped", "report"])]
     path: Option<PathBuf>,
     /// Skip files last modified at or before this Unix time
@@ -78,8 +78,8 @@ pub(crate) struct ImportArgs {
     /// replaced
     #[arg(long)]
     template_volume: bool,
-    /// Add the files to the directory as they arrive, without a size limit. The directory can span several mounts, and a
-    /// failure leaves a partial result
+    /// Add the files to the directory as they arrive, without a size limit. The directory can span several mounts, and
+    /// a failure leaves a partial result
     #[arg(long, conflicts_with_all = ["all", "max_mib", "replace", "dry_run", "template_volume"])]
     merge: bool,
 }

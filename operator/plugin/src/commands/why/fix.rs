@@ -161,7 +161,7 @@ fn on_kube_node(workload: &Workload, problem: &Problem) -> Option<String> {
 /// Returns the command that ends a hold.
 fn for_hold(workload: &Workload, problem: &Problem, with_flags: impl Fn(&[&str]) -> String) -> Option<String> {
     let name = workload.reference();
-    let hold = workload.status.holds.iter().find(|hold| format!("{:?}", hold.reason) == problem.reason)?;
+    let hold = workload.status.holds.iter().find(|hold| hold.reason.name() == problem.reason)?;
     let (words, comment): (&[&str], _) = match hold.reason {
         HoldReason::WaitingForData if workload.annotation(FIRST_START).is_some() => {
             (&["adopt"], " # lists the migrations")

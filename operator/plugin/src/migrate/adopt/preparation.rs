@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow};
 use crds::v1alpha1::hold::HoldReason;
-use crds::v1alpha1::restore::HISTORY_SUFFIX;
 use serde_json::{Value, json};
 
 use super::baseline::Baseline;
@@ -78,7 +77,7 @@ fn hold_new_workload(kubectl: &Kubectl, plan: &Plan) -> Result<()> {
     if target.reload()?.is_some() {
         return Ok(());
     }
-    let history = format!("configmap/{}-{HISTORY_SUFFIX}", target.object_name());
+    let history = format!("configmap/{}", target.workload.history_name());
     kubectl.run(&["delete", "--ignore-not-found", &history, &record_name(&target)])?;
     Taken::take(&target, HoldReason::WaitingForData, |_, hold| {
         hold.is_migration = true;
