@@ -153,14 +153,15 @@ impl Lease {
         }
     }
 
-    /// Asks the guard for a permit. While the lease has to be written first, retries after each request to the store.
+    /// Asks the guard for a permit. While the lease has to be read or written first, retries after each request to the
+    /// store.
     async fn ask(&self, ask: impl Fn(&mut Guard, Moment) -> Result<Permit, NotHeld>) -> Result<Permit, NotHeld> {
         let mut heard = self.heard.subscribe();
         let deadline = tokio::time::Instant::now() + 2 * self.guard.lock().rules().deadline;
         loop {
             heard.borrow_and_update();
             let outcome = ask(&mut self.guard.lock(), self.clock.now());
-            if !matches!(outcome, Err(NotHeld::Expired | NotHeld::NotRecorded)) {
+            if !matches!(outcome, Err(NotHeld::Starting | NotHeld::Expired | NotHeld::NotRecorded)) {
                 return outcome;
             }
             self.due.notify_one();

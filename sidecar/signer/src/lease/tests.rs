@@ -351,6 +351,17 @@ async fn without_the_api_server_a_strict_lease_permits_messages_only() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn first_message_waits_for_the_first_answer_of_the_api_server() {
+    for (fault, epoch) in [(None, 1), (Some(Fault::Lost), 0)] {
+        let (server, client) = ApiServer::start();
+        *server.down.lock() = fault;
+        let sidecar = Sidecar::start(&client, "a");
+        assert_eq!(sidecar.reason(), "Starting");
+        assert_eq!(sidecar.lease.permit_message().await, Ok(Permit { epoch }), "{fault:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn messages_are_signed_without_a_break_while_a_free_lease_cannot_be_written() {
     // The Lease was deleted, and the sidecar may not create it. Or it exists, and the disk of the API server is full or hangs.
     for (exists, fault) in [(false, Fault::Status(403)), (true, Fault::Status(500)), (true, Fault::Lost)] {
