@@ -171,7 +171,7 @@ fn for_hold(workload: &Workload, problem: &Problem, with_flags: impl Fn(&[&str])
         }
         HoldReason::WaitingForData => (
             &["prepare", &name],
-            " # the pod is waiting for its data: next, stop the old process, and run `copy` and `start`",
+            " # then stop the old process, and run `copy` and `start`. If `copy` has finished, only run `start`",
         ),
         HoldReason::MigrationReverted => (&["adopt"], " # lists what can be migrated"),
         HoldReason::Restoring => {
