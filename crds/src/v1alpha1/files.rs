@@ -2,6 +2,8 @@
 
 /// Name of the init container that copies and swaps the files of the user's validator or miner.
 pub const CONTAINER: &str = "mycelium-files";
+/// The argument of that container which shows that it has files to copy or swap.
+pub const REPORT: &str = "--report=/dev/termination-log";
 /// Directory in the user's containers that holds the copy and the files that were set aside.
 pub const SETS_DIR: &str = "/var/run/mycelium-files";
 

@@ -1,7 +1,7 @@
 //! The init container that copies the files in `spec.state` before an update, and swaps the copy back in for a
-//! rollback. It is not part of the pod's revision.
+//! rollback. It also notices a volume that was wiped. It is not part of the pod's revision.
 
-use crds::v1alpha1::files::{CONTAINER, SETS_DIR};
+use crds::v1alpha1::files::{CONTAINER, REPORT, SETS_DIR};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Container, EmptyDirVolumeSource, Pod, VolumeMount};
 use serde_json::json;
@@ -36,9 +36,8 @@ fn is_state(mount: &VolumeMount) -> bool {
     mount.name == DATA_VOLUME && mount.sub_path.is_none()
 }
 
-/// Adds the mounts for the saved copies of `spec.state`, and the init container if it has work to do. `switch` says
-/// which code starts and contains the ID of the copy, and `clean` is when the user requested a clean installation.
-pub(crate) fn add(workload: &Workload, pod: &mut Pod, switch: Option<(Code, Timestamp)>, clean: Option<Timestamp>) {
+/// Adds the mounts for the saved copies of `spec.state`.
+pub(crate) fn mount_sets(pod: &mut Pod) {
     let names: Vec<String> = writers(pod).map(|container| container.name.clone()).collect();
     let Some(spec) = pod.spec.as_mut().filter(|_| !names.is_empty()) else { return };
     // Hide the saved copies, so that code that searches or empties its state directory can neither find nor delete
@@ -52,7 +51,13 @@ pub(crate) fn add(workload: &Workload, pod: &mut Pod, switch: Option<(Code, Time
         mounts.push(VolumeMount { sub_path: Some(SETS_SUB_PATH.into()), ..mount(DATA_VOLUME, SETS_DIR, false) });
     }
     spec.volumes.get_or_insert_default().push(empty_dir(COVER_VOLUME, EmptyDirVolumeSource::default()));
+}
 
+/// Adds the init container. `switch` says which code starts and contains the ID of the copy, and `clean` is when the
+/// user requested a clean installation.
+pub(crate) fn add(workload: &Workload, pod: &mut Pod, switch: Option<(Code, Timestamp)>, clean: Option<Timestamp>) {
+    let has_state = writers(pod).next().is_some();
+    let Some(spec) = pod.spec.as_mut().filter(|_| has_state) else { return };
     let mut flags = Vec::new();
     if let Some((code, id)) = switch {
         flags.push(format!("--to={code:?}").to_lowercase());
@@ -61,14 +66,12 @@ pub(crate) fn add(workload: &Workload, pod: &mut Pod, switch: Option<(Code, Time
     if let Some(time) = clean {
         flags.push(format!("--clean={}", time.as_millisecond()));
     }
+    if !flags.is_empty() {
+        flags.insert(0, REPORT.into());
+    }
     let sidecar = spec.init_containers.iter().flatten().find(|container| container.name == labels::SIDECAR);
-    let (Some(sidecar), false) = (sidecar, flags.is_empty()) else { return };
-    let command = vec![
-        "state".into(),
-        "switch".into(),
-        format!("--dir={}", checkpoint::DIR),
-        "--report=/dev/termination-log".into(),
-    ];
+    let Some(sidecar) = sidecar else { return };
+    let command = vec!["state".into(), "switch".into(), format!("--dir={}", checkpoint::DIR)];
     let container = Container {
         name: CONTAINER.into(),
         // Reuse the sidecar's resources, which the namespace's quotas and policies accept.
@@ -92,7 +95,8 @@ pub(crate) fn configure(pod: &mut Pod, settings: &Settings) {
 }
 
 /// Returns the report of the init container that copies or restores `spec.state`, once it has finished successfully.
+/// A plain start has no report.
 pub(crate) fn result(pod: &Pod) -> Option<String> {
     let end = pod_health::end_of(pod, CONTAINER).filter(|end| end.exit_code == 0)?;
-    Some(end.message.clone().unwrap_or_default())
+    end.message.clone().filter(|message| !message.is_empty())
 }

@@ -6,7 +6,7 @@ use std::fs::File;
 use anyhow::{Context as _, Result, ensure};
 use crds::v1alpha1::Phase;
 use crds::v1alpha1::conditions::READY;
-use crds::v1alpha1::files::{CONTAINER, DATA_VOLUME};
+use crds::v1alpha1::files::{CONTAINER, DATA_VOLUME, REPORT};
 use crds::v1alpha1::first_start::remove_instructions;
 use crds::v1alpha1::hold::HoldReason;
 use crds::v1alpha1::restore::Revisions;
@@ -261,7 +261,8 @@ fn until_settled(target: &Target, timeout: &Timeout) -> Result<Target> {
     let has_its_files = |pod: &Pod| {
         let mut containers = pod.spec.iter().flat_map(|spec| spec.init_containers.iter().flatten());
         let mut statuses = pod.status.iter().flat_map(|status| status.init_container_statuses.iter().flatten());
-        !containers.any(|one| one.name == CONTAINER) || statuses.any(|one| one.name == CONTAINER && one.ready)
+        let swaps_files = containers.any(|one| one.args.iter().flatten().any(|argument| argument == REPORT));
+        !swaps_files || statuses.any(|one| one.name == CONTAINER && one.ready)
     };
     target.until(timeout, |now| {
         let is_settled = match &now.pod {

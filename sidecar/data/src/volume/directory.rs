@@ -88,9 +88,9 @@ impl Directory {
         format!("cannot write to `{}`: check its owner and its free space", self.root.display())
     }
 
-    /// Returns whether one of `areas` contains data.
-    pub fn has_data(&self, areas: &[Area]) -> bool {
-        let scope = Scope { has_whole_state: true, ..Scope::new(areas.into(), &NEVER_COPIED, &[]) };
+    /// Returns whether one of `areas` contains data that no pattern in `exclude` matches.
+    pub fn has_data(&self, areas: &[Area], exclude: &[String]) -> bool {
+        let scope = Scope { has_whole_state: true, ..Scope::new(areas.into(), &NEVER_COPIED, exclude) };
         Selection::new(&Tree::volume(&self.root), scope).is_ok_and(|selection| selection.has_data())
     }
 

@@ -1,7 +1,8 @@
 //! The origin record, which says where the data on a volume came from, when it arrived, and what was missing.
 //!
 //! A backup compares the record's ID with the ID in its last archive. Restarts, rollbacks and takeovers keep the ID,
-//! because checkpoints carry the record. A wipe loses it. Restores and migrations start a new ID, and say so.
+//! because checkpoints carry the record. Restores and migrations start a new ID, and say so. A wipe either loses the
+//! record, or is noticed when the validator starts without its files.
 //!
 //! The record is the file `origin.json` in `.mycelium-state`. That directory is never created for the record alone,
 //! because a database server may refuse to start beside it. A volume without the directory stores the record in an
@@ -18,9 +19,11 @@ use rustix::fs::{AtFlags, XattrFlags, fgetxattr, fremovexattr, fsetxattr, unlink
 use serde::{Deserialize, Serialize};
 use sidecar_util::check_version;
 
+use super::directory::Directory;
 use super::files::{RECORD_BYTES_MAX, is_directory, read_record, write_record_in};
+use super::live::QUIET;
 use super::now_ms;
-use crate::{INTERNAL, Skipped, Takeover, open};
+use crate::{Area, INTERNAL, Skipped, Takeover, open};
 
 /// Path of the record on a volume and in an archive.
 pub const PATH: &str = ".mycelium-state/origin.json";
@@ -43,6 +46,9 @@ pub struct Origin {
     pub source: Source,
     /// When the data began or was first seen, in milliseconds since 1970.
     pub time_ms: u64,
+    /// Whether `state.path` had data at the last start or backup.
+    #[serde(default)]
+    has_state: bool,
     /// The data that the restored archive lacked.
     pub missing: Vec<Skipped>,
     /// The checkpoints that the data has passed through since, the oldest first. All are listed, so that a second
@@ -71,7 +77,8 @@ impl Origin {
     /// Describes data that begins now.
     pub fn new(source: Source) -> Self {
         let id = Some(format!("{:032x}", sidecar_util::random::value::<u128>()));
-        Self { version: VERSION, id, source, time_ms: now_ms(), missing: Vec::new(), takeovers: Vec::new() }
+        let (missing, takeovers) = (Vec::new(), Vec::new());
+        Self { version: VERSION, id, source, time_ms: now_ms(), has_state: false, missing, takeovers }
     }
 
     /// Parses a record from a volume or an archive. Returns `None` if it is damaged, and fails if a newer release has
@@ -143,6 +150,24 @@ pub fn identify(root: &Path) -> Option<Origin> {
     Some(origin)
 }
 
+/// Like [`identify`], but starts a new record if `state.path` has lost all its data. The validator soon writes fresh
+/// scores, which a backup could not otherwise tell from the lost ones.
+pub fn notice_wipe(directory: &Directory, exclude: &[String]) -> Option<Origin> {
+    let stored = identify(&directory.root)?;
+    let has_state = directory.has_data(&[Area::State], exclude);
+    if has_state == stored.has_state {
+        return Some(stored);
+    }
+    if !has_state {
+        // A running validator may have deleted its only file to write it again.
+        std::thread::sleep(QUIET);
+    }
+    // Files that the user has only excluded are not lost.
+    let is_wiped = !has_state && !directory.has_data(&[Area::State], &[]);
+    let origin = if is_wiped { Origin::new(Source::FreshStart) } else { Origin { has_state, ..stored.clone() } };
+    if stored.id.is_some() && origin.write(&directory.root).is_ok() { Some(origin) } else { Some(stored) }
+}
+
 /// Records that a migration has added files to the volume at `root`. The takeovers stay on record, because the copy
 /// need not replace what they have lost.
 pub fn record_migration(root: &Path) -> anyhow::Result<()> {
@@ -198,6 +223,26 @@ mod tests {
         assert_eq!(identify(root.path()).unwrap(), first);
         fs::remove_dir_all(root.path().join(INTERNAL)).unwrap();
         assert_ne!(identify(root.path()).unwrap().id, first.id);
+    }
+
+    #[test]
+    fn wipe_that_spares_the_record_starts_a_new_one_and_an_exclusion_does_not() {
+        let root = volume();
+        let (directory, scores) = (Directory { root: root.path().into() }, root.path().join("scores"));
+        let home = root.path().join(INTERNAL).join("source/home/.bittensor");
+        fs::create_dir_all(&home).unwrap();
+        fs::write(home.join("other"), "kept").unwrap();
+        let id = |exclude: &[String]| notice_wipe(&directory, exclude).unwrap().id;
+        let first = id(&[]);
+        assert_eq!(id(&[]), first, "a directory that never had data has lost none");
+        fs::write(&scores, "old").unwrap();
+        assert_eq!((id(&[]), id(&["scores".into()]), id(&[])), (first.clone(), first.clone(), first.clone()));
+
+        fs::remove_file(&scores).unwrap();
+        let second = id(&[]);
+        assert_ne!(second, first);
+        fs::write(&scores, "fresh").unwrap();
+        assert_eq!((id(&[]), identify(root.path()).unwrap().source), (second, Source::FreshStart));
     }
 
     #[test]

@@ -34,7 +34,7 @@ async fn restore(directory: &Directory, client: &Client, settings: &Settings) ->
     let unwritable = || directory.unwritable();
     directory.finish().with_context(unwritable)?;
     let own_run = directory.run()?;
-    let has_files = directory.has_data(&settings.in_checkpoint(Area::ALL.into()));
+    let has_files = directory.has_data(&settings.in_checkpoint(Area::ALL.into()), &[]);
     // Never replace files without a run number: they predate the first checkpoint, so no other copy exists.
     let is_newer = |checkpoint: &Checkpoint| !has_files || own_run.is_some_and(|run| run < checkpoint.run);
 
@@ -60,7 +60,7 @@ async fn restore(directory: &Directory, client: &Client, settings: &Settings) ->
     }
     let last_run = own_run.max(checkpoint.map(|checkpoint| checkpoint.run)).unwrap_or_default();
     directory.set_run(now_ms().max(last_run.saturating_add(1))).with_context(unwritable)?;
-    if !directory.has_data(&settings.in_checkpoint(Area::ALL.into())) {
+    if !directory.has_data(&settings.in_checkpoint(Area::ALL.into()), &[]) {
         // Backups then keep an earlier archive.
         Origin::new(Source::FreshStart).write(&directory.root).with_context(unwritable)?;
     }

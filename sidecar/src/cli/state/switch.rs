@@ -1,10 +1,11 @@
 //! `state switch`: saves the files before an update and restores them for a rollback, without losing any files that the
-//! newer code wrote.
+//! newer code wrote. Before any start, it finishes an interrupted exchange and notices a wiped volume.
 
 use std::path::PathBuf;
 
 use anyhow::Context as _;
 use clap::{Args, ValueEnum};
+use sidecar_data::volume::origin;
 use sidecar_data::volume::sets::{ASIDE, COPY, Sets};
 use sidecar_data::{Settings, describe, format_size};
 
@@ -63,6 +64,10 @@ fn switch(args: &SwitchArgs) -> anyhow::Result<String> {
         || format!("cannot move the files in `{}`: check their owner and the free space", directory.root.display());
     let sets = Sets { root: directory.root.clone() };
     directory.finish().with_context(unfinished)?;
+    origin::notice_wipe(&directory, &args.volume.settings.exclude);
+    if args.to.is_none() && args.clean.is_none() {
+        return Ok(String::new());
+    }
     let mut results = Vec::new();
     if let Err(error) = sets.create() {
         anyhow::ensure!(args.clean.is_none(), "{}: {error}", unfinished());

@@ -131,7 +131,7 @@ pub(super) fn import(args: &ImportArgs) -> anyhow::Result<()> {
         let scope = tarball::read(io::stdin().lock(), args.transfer.bytes_max(), staging)
             .context("cannot use the archive, and nothing has changed")?;
         ensure!(
-            args.replace || !directory.has_data(&scope.areas),
+            args.replace || !directory.has_data(&scope.areas, &[]),
             "the directory has files: add --replace to replace them"
         );
         Ok(scope)

@@ -126,3 +126,23 @@ fn deleted_validator_returns_from_a_backup_with_its_newer_scores() -> Result<()>
     ensure!(scores(subnet)? == "newer");
     Ok(())
 }
+
+#[test]
+#[ignore = "needs a cluster"]
+fn fresh_scores_on_a_wiped_volume_do_not_replace_the_archive() -> Result<()> {
+    let (subnet, directory) = (&Subnet::start("wiped")?, tempfile::tempdir()?);
+    let backup = ["backup", "all", text(directory.path())?];
+    deploy(subnet, spec())?;
+    write_scores(subnet, "saved")?;
+    succeeds(subnet, &backup)?;
+    succeeds(subnet, &["restart", "validator"])?;
+    succeeds(subnet, &backup)?;
+
+    python(subnet, "import os; os.remove('/data/scores')")?;
+    succeeds(subnet, &["restart", "validator"])?;
+    write_scores(subnet, "fresh")?;
+    fails(subnet, &backup, "has disappeared")?;
+    succeeds(subnet, &["restore", "all", text(directory.path())?, "--replace", "--yes"])?;
+    ensure!(scores(subnet)? == "saved");
+    succeeds(subnet, &backup).map(drop)
+}

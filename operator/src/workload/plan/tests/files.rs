@@ -48,6 +48,15 @@ fn one_copy_serves_a_trial_its_hotfix_its_rollback_and_its_return() {
 }
 
 #[test]
+fn pod_of_a_validator_that_has_worked_looks_for_a_wipe_and_mounts_nothing_new() {
+    let mut run = working(&json!({}));
+    run.settle(0);
+    let pod = run.next_pod().unwrap();
+    assert_eq!(state_switch(&pod).unwrap(), "state switch --dir=/var/lib/mycelium-state");
+    assert!(!json!(pod.spec.unwrap().containers).to_string().contains(".mycelium-state"));
+}
+
+#[test]
 fn a_retry_gets_a_new_copy() {
     let mut run = working(&json!({}));
     run.edit_image(2);

@@ -346,7 +346,8 @@ fn clean_follows_an_undo_and_also_a_rollback_which_it_makes_final() {
             json!([{ "name": "mycelium-files", "state": { "terminated": { "exitCode": 0, "message": "done" } } }]);
         let status = run.observed.pod.as_mut().unwrap().status.as_mut().unwrap();
         status.init_container_statuses = serde_json::from_value(ended).unwrap();
-        assert_eq!((run.works_until_retry(150), command(&run)), (None, String::new()));
+        assert_eq!(run.works_until_retry(150), None);
+        assert_eq!(command(&run), "state switch --dir=/var/lib/mycelium-state");
     }
 }
 

@@ -360,3 +360,16 @@ fn later_rollbacks_keep_earlier_sets_and_each_can_be_restored() {
     ["3", "4", "5", "6", "7", "8", "9"].into_iter().for_each(fail);
     assert_eq!(contents(), "2d 4 5 6 7 8 9");
 }
+
+#[test]
+fn plain_start_adds_no_file_and_notices_a_wipe() {
+    let volume = Volume::with(&[("scores", "old")]);
+    let start = || {
+        assert_eq!(volume.switch(None, "", None), "");
+        origin::read(volume.0.path()).unwrap().unwrap().id
+    };
+    let first = start();
+    assert_eq!((start(), fs::read_dir(volume.0.path()).unwrap().count()), (first.clone(), 1));
+    fs::remove_file(volume.path("scores")).unwrap();
+    assert_ne!(start(), first);
+}
