@@ -20,7 +20,7 @@ check-ci: $(ACTIONLINT) $(SHELLCHECK) $(VENV)/.test ## Check the workflows with 
 # Packages that are there already keep their version. They must not start services.
 APT_INSTALL := apt-get update --quiet && DEBIAN_FRONTEND=noninteractive RUNLEVEL=1 apt-get install --quiet --yes --no-install-recommends --no-upgrade
 # The version of Debian 12 is too old.
-RUNNER_TOOLS := $(TOOLS)/nodejs/20.20.2/bin/node
+RUNNER_TOOLS := $(TOOLS)/nodejs/26.10.0/bin/node
 
 .PHONY: runner
 runner: ## Prepare a new machine with rustup for builds: Debian as root, or macOS

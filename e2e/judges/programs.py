@@ -60,7 +60,7 @@ def judges() -> str:
 
     def make(folder: Path) -> None:
         go = shutil.which("go") or "/usr/local/go/bin/go"
-        environ = {**os.environ, "CGO_ENABLED": "0", "GOTOOLCHAIN": "local", "GOWORK": "off"}
+        environ = {**os.environ, "CGO_ENABLED": "0", "GOTOOLCHAIN": "auto", "GOWORK": "off"}
         run([go, "build", "-trimpath", "-o", str(folder / "judges"), "."], "compile the judges", cwd=HERE, env=environ)
 
     return str(made("go", [HERE / "go.mod", HERE / "go.sum", *sorted(HERE.glob("*.go"))], make) / "judges")

@@ -1,7 +1,9 @@
 // What the local cluster needs besides the packages in packages.txt, in one module so that shared code is compiled once.
 module mycelium.network/e2e/programs
 
-go 1.26.2
+go 1.27.0
+
+toolchain go1.27.5
 
 require (
 	github.com/cloudnativelabs/kube-router/v2 v2.11.1

@@ -42,7 +42,7 @@ const LOADS: [(&str, &str, (Good, f64)); 4] = [
 const WATCH_LOAD: (&str, &str) =
     ("--clients=6 --conns=6 watch-latency --streams=6 --val-size=256 --put-total=2000", "99% in");
 
-const ETCD: &str = "etcd 3.7.3";
+const ETCD: &str = "etcd 3.7.5";
 
 /// Number of runs of each load. The median counts.
 const ROUNDS: usize = 5;

@@ -96,9 +96,9 @@ fn go(bin: &Path, sources: &Path) -> Command {
     command
         .current_dir(sources)
         .env("CGO_ENABLED", "0")
-        // Use this toolchain, and ignore the settings of other projects.
+        // Use the toolchain that `go.mod` names, and ignore the settings of other projects.
         .env_remove("GOROOT")
-        .env("GOTOOLCHAIN", "local")
+        .env("GOTOOLCHAIN", "auto")
         .env("GOFLAGS", "-mod=readonly")
         .env("GOWORK", "off");
     command
@@ -125,7 +125,7 @@ fn compile(step: &Step, sources: &Path, folder: &Path) -> Result<()> {
     })
 }
 
-/// Hash of everything that determines the programs: the list of packages, which has the toolchain, and the sources.
+/// Hash of everything that determines the programs: the list of packages, and the sources, which name the toolchain.
 fn key(sources: &Path) -> Result<String> {
     let mut text = format!("{TARGETS:?}\n");
     let mut files = Vec::new();
