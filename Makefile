@@ -28,8 +28,9 @@ export HELM_4 := $(TOOLS)/kubernetes-helm/4.2.0/bin/helm
 # The tests of `import` compare with `docker compose config`.
 export COMPOSE := $(TOOLS)/docker-compose/5.5.1/bin/docker-compose
 GO := $(TOOLS)/$(subst =,/,$(shell grep go-nocgo e2e/programs/packages.txt))/bin/go
-# For the judges and the linter. With the Go of the local cluster, all share one build cache.
+# For the judges and the linter. This Go only downloads and starts the toolchain that each go.mod names.
 export PATH := $(dir $(GO)):$(PATH)
+export GOTOOLCHAIN := auto
 unexport GOROOT
 # Programs that tests start.
 export MYCELIUM_DEVCHAIN := $(BIN)/mycelium-devchain
@@ -230,7 +231,7 @@ seeds:
 
 # Run unmodified clients against the development chain (ONLY=part of a name, GATEWAY=1).
 .PHONY: conformance
-conformance: $(VENV)/.interpreter build
+conformance: $(VENV)/.build build
 	@$(BUILD) --bin conformance-subxt
 	@e2e/conformance/run.py $(if $(ONLY),--only "$(ONLY)") $(if $(GATEWAY),--gateway)
 
@@ -240,9 +241,9 @@ fiber-tests: package
 	@.ci/fiber-tests '$(FIBER_DIR)'
 
 # Versions of Python, as packages of conda-forge.
-PYTHONS := $(addprefix python/,3.10 3.11 3.12 3.13 3.14) python-freethreading/3.14
+PYTHONS := $(addprefix python/,3.10 3.11 3.12 3.13 3.14 3.15) python-freethreading/3.14
 
-# Run the tests of the Python package on Python 3.10 to 3.14 (PYTHONS=python/3.10, QUICK=1).
+# Run the tests of the Python package on Python 3.10 to 3.15 (PYTHONS=python/3.10, QUICK=1).
 .PHONY: python-versions
 python-versions: build package $(PYTHONS:%=$(TOOLS)/%/bin/python)
 	@$(if $(findstring freethreading,$(PYTHONS)),$(MATURIN) python/Cargo.toml --profile $(PROFILE) --compatibility linux --out $(BIN)/wheels --interpreter $(FREE_THREADED),true)
@@ -251,9 +252,9 @@ python-versions: build package $(PYTHONS:%=$(TOOLS)/%/bin/python)
 UV := $(TOOLS)/uv/0.12.21/bin/uv
 PM2 := $(MYCELIUM_HOME)/pm2/node_modules/.bin/pm2
 
-# Run programs without a key: all library versions, Python 3.9 and 3.14, uv and pm2 (ONLY=part of a name).
+# Run programs without a key: all library versions, Python 3.9 and 3.12, uv and pm2 (ONLY=part of a name).
 .PHONY: subnets
-subnets: build package $(VENV)/.test $(UV) $(PM2) $(TOOLS)/python/3.9/bin/python $(TOOLS)/python/3.14/bin/python
+subnets: build package $(VENV)/.test $(UV) $(PM2) $(TOOLS)/python/3.9/bin/python $(TOOLS)/python/3.12/bin/python
 	@cd e2e/subnet && PYTHONPATH=$(CURDIR)/e2e/devchain/python:$(BIN)/package UV=$(UV) PM2=$(PM2) $(VENV)/bin/python -m pytest -q -n 2 -k '$(ONLY)'
 
 # Judge the store with etcd's own client and checker (ONLY=etcdctl|access|etcd-client|history|planted|group|perf|scans|roles|outside|tokens|clients|outages|update|mixed, BEFORE=older sidecar for the last two).
@@ -359,7 +360,7 @@ advisories: $(DENY) ## Report dependencies with known vulnerabilities (needs the
 # The script runs every time, and changes this file only if it replaces the environment.
 .PHONY: always
 $(VENV)/.interpreter: always
-	@e2e/interpreter.py $(if $(filter-out demo package wheel,$(MAKECMDGOALS)),,--without-tests)
+	@e2e/interpreter.py
 
 $(VENV)/.build: python/requirements-build.txt $(VENV)/.interpreter
 	@$(VENV)/bin/pip install --quiet -r $<
@@ -375,7 +376,7 @@ $(VENV)/.demo: python/requirements-test.txt $(LIBRARY_SOURCES) $(VENV)/.build
 	@touch $@
 
 # The libraries that `make test` uses. Other parts install theirs when they run.
-$(VENV)/.libraries: $(LIBRARY_SOURCES) $(VENV)/.interpreter
+$(VENV)/.libraries: $(LIBRARY_SOURCES) $(VENV)/.build
 	@echo 'Installing the Bittensor libraries'
 	@printf '%s\n' bittensor-10 bittensor-11 substrate-interface turbobt | xargs -P 2 -n 1 e2e/conformance/run.py --python >/dev/null
 	@touch $@

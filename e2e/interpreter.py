@@ -1,14 +1,13 @@
 #!/usr/bin/env python3
-"""Creates the Makefile's virtual environment, with an interpreter that the pinned packages support.
+"""Creates the Makefile's virtual environment, with the version of Python in `.python-version`.
 
-That interpreter is the one that runs this script if possible, and otherwise a Python from conda-forge. An environment
-that was made with another interpreter is replaced. The environments of the Bittensor libraries use the same
-interpreter as this one.
+The interpreter is the one that runs this script if it has that version, and otherwise a Python from conda-forge. An
+environment that was made with another interpreter is replaced. The version is the newest that the Bittensor SDK
+supports.
 
 The script must run on every Python that `preflight.sh` accepts.
 """
 
-import argparse
 import os
 import platform
 import subprocess
@@ -23,14 +22,8 @@ VENV = HOME / "venv"
 # Names the interpreter of the environment. make installs the packages again whenever this file changes.
 RECORD = VENV / ".interpreter"
 
-# The versions for which every pinned package has a wheel. Several test tools need 3.11, and the dependencies of
-# turbobt, Fiber and bittensor 9 end at 3.13.
-FOR_TESTS = ["3.11", "3.12", "3.13"]
-# The demo needs only bittensor 11, which ends at 3.14.
-FOR_DEMO = ["3.10", *FOR_TESTS, "3.14"]
-
-FALLBACK_VERSION = FOR_TESTS[-1]
-FALLBACK = HOME / f"python-{FALLBACK_VERSION}"
+VERSION = (ROOT / ".python-version").read_text().strip()
+FALLBACK = HOME / f"python-{VERSION}"
 # Written last, so that an interrupted download does not count.
 FALLBACK_MARKER = FALLBACK / ".complete"
 
@@ -45,23 +38,15 @@ def system_version() -> str:
     return version
 
 
-def can_use_system(version: str, *, needs_tests: bool, has_fallback: bool) -> bool:
-    """Whether to create the environment from a system Python with this version."""
-    if version in FOR_TESTS:
-        return True
-    # Once the tests have installed the fallback, the demo uses it too, so that the environment is not replaced again.
-    return version in FOR_DEMO and not needs_tests and not has_fallback
-
-
 def install_fallback() -> None:
     """Install Python from conda-forge. `conda.py` needs a package, which gets a temporary environment."""
-    print(f"Installing Python {FALLBACK_VERSION}, because the pinned packages do not support {system_version()}")
+    print(f"Installing Python {VERSION}, because python3 has version {system_version()}")
     pins = ROOT / "python/requirements-build.txt"
     with tempfile.TemporaryDirectory() as directory:
         python = Path(directory, "bin/python")
         run(sys.executable, "-m", "venv", directory)
         run(python, "-m", "pip", "install", "--quiet", "--constraint", pins, "py-rattler")
-        run(python, ROOT / "e2e/conda.py", FALLBACK, f"python={FALLBACK_VERSION}")
+        run(python, ROOT / "e2e/conda.py", FALLBACK, f"python={VERSION}")
     FALLBACK_MARKER.touch()
 
 
@@ -84,10 +69,7 @@ def run(*command: str | Path) -> None:
 
 def main() -> None:
     """Run the command line."""
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--without-tests", action="store_true", help="only the build and the demo need to work")
-    needs_tests = not parser.parse_args().without_tests
-    if can_use_system(system_version(), needs_tests=needs_tests, has_fallback=FALLBACK_MARKER.exists()):
+    if system_version() == VERSION:
         ensure_environment(Path(sys.executable))
         return
     if not FALLBACK_MARKER.exists():
@@ -95,8 +77,8 @@ def main() -> None:
             install_fallback()
         except subprocess.CalledProcessError:
             sys.exit(
-                f"error: cannot install Python {FALLBACK_VERSION}: allow access to conda-forge and PyPI, "
-                f"or put a python3 of version {FOR_TESTS[0]} to {FOR_TESTS[-1]} first in PATH"
+                f"error: cannot install Python {VERSION}: allow access to conda-forge and PyPI, "
+                "or put a python3 of that version first in PATH"
             )
     ensure_environment(FALLBACK / "bin/python")
 

@@ -21,16 +21,16 @@ def make(*arguments, **variables):
     return done.stdout
 
 
-@pytest.mark.parametrize(("version", "demo_needs_another"), [("3.10", False), ("3.14", False), ("3.15", True)])
-def test_demo_and_tests_pass(version, demo_needs_another):
+@pytest.mark.parametrize(("version", "needs_another"), [("3.10", True), ("3.14", False), ("3.15", True)])
+def test_demo_and_tests_pass(version, needs_another):
     python = TOOLS / "python" / version / "bin/python"
     make(python)
     with tempfile.TemporaryDirectory() as home:
         variables = {"MYCELIUM_HOME": home, "PATH": f"{python.parent}:{os.environ['PATH']}"}
         demo = make("demo", **variables)
         assert "Done. All processes have stopped" in demo
-        assert ("Installing Python" in demo) is demo_needs_another
+        assert ("Installing Python" in demo) is needs_another
         # This installs all packages of the tests, and runs a short step.
         tests = make("test", "ONLY=compatibility", **variables)
-        assert ("Installing Python" in tests) is not demo_needs_another
+        assert "Installing Python" not in tests
         assert " 0 failed" in tests.splitlines()[-1]

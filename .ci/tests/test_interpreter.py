@@ -1,7 +1,6 @@
-"""The Makefile chooses a Python that the pinned packages support, and installs them before it compiles."""
+"""The Makefile uses the Python of `.python-version`, and installs its packages before it compiles."""
 
 import os
-import runpy
 import subprocess
 import sys
 
@@ -9,25 +8,6 @@ import pytest
 from commands import ROOT
 
 SCRIPT = ROOT / "e2e/interpreter.py"
-
-
-@pytest.mark.parametrize(
-    ("version", "for_demo", "for_tests"),
-    [
-        ("3.10", True, False),
-        ("3.11", True, True),
-        ("3.13", True, True),
-        ("3.14", True, False),
-        ("3.14 (free-threaded)", False, False),
-        ("3.15", False, False),
-    ],
-)
-def test_system_python_is_used_where_the_pins_allow_it(version, for_demo, for_tests):
-    can_use_system = runpy.run_path(str(SCRIPT))["can_use_system"]
-    assert can_use_system(version, needs_tests=False, has_fallback=False) is for_demo
-    assert can_use_system(version, needs_tests=True, has_fallback=False) is for_tests
-    # The demo does not replace the environment that the tests have made.
-    assert can_use_system(version, needs_tests=False, has_fallback=True) is for_tests
 
 
 def test_only_an_environment_of_another_interpreter_is_replaced(tmp_path):

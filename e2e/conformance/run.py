@@ -51,6 +51,11 @@ BEACON = ROOT / "e2e" / "beacon.py"
 README = ROOT / "e2e" / "devchain" / "README.md"
 # The table is between these lines of the README.
 README_MARKS = ("<!-- conformance: written by `run.py --readme` -->\n", "<!-- conformance: end -->\n")
+MAKEFILE_PYTHON = CACHE.parent / "venv" / "bin" / "python"
+
+# These environments have a package without a wheel for any newer Python.
+NEED_OLDER_PYTHON = ("asi-1", "bittensor-9", "fiber", "turbobt")
+OLDER_PYTHON = "3.13"
 
 # Suits a machine with two cores, because a client spends most of its time waiting for blocks.
 CLIENTS_AT_ONCE = 3
@@ -102,13 +107,13 @@ RECORDED = "recorded data"
 
 CLIENTS = (
     Client("bittensor", "10.5.0", "bittensor-10", "bittensor_10.py"),
-    Client("bittensor", "11.3.0", "bittensor-11", "bittensor_11.py"),
-    Client("btcli", "11.3.0", "bittensor-11", "btcli.py"),
+    Client("bittensor", "11.3.11", "bittensor-11", "bittensor_11.py"),
+    Client("btcli", "11.3.11", "bittensor-11", "btcli.py"),
     Client("substrate-interface", "1.8.1", "substrate-interface", "substrate.py", args=("py",)),
     Client("async-substrate-interface", "1.1.1", "asi-1", "substrate.py", args=("asi",)),
     Client("async-substrate-interface", "2.2.1", "asi-2", "substrate.py", args=("asi",)),
-    Client("@polkadot/api", "16.5.6", "npm", "polkadot.mjs"),
-    Client("polkadot-api", "2.2.2", "npm", "papi.mjs", through_gateway=False),
+    Client("@polkadot/api", "17.0.2", "npm", "polkadot.mjs"),
+    Client("polkadot-api", "3.3.0", "npm", "papi.mjs", through_gateway=False),
     Client("subxt", "0.51.1", "cargo", "conformance-subxt"),
     Client(RECORDED, "461", "bittensor-11", "recorded.py", netuid_types=("newtype",), spec="461"),
 )
@@ -258,16 +263,26 @@ def requirements(stem: str) -> Path:
 
 def python_environment(stem: str, base: str | None = None) -> Path:
     """Returns the directory of a virtual environment, and creates it if needed. `base` is its interpreter."""
-    base = base or interpreter()
+    if base is None:
+        base = older_interpreter() if stem in NEED_OLDER_PYTHON else interpreter()
     return made(stem, [requirements(stem), BEACON], f"{base} {platform.machine()}", partial(make_venv, base=base))
 
 
 def interpreter() -> str:
-    """Path of the Python that the Makefile has chosen, because the pinned packages support it."""
-    python = CACHE.parent / "venv" / "bin" / "python"
-    if not python.exists():
-        raise RunError(f"no Python environment at `{python}`: run `make package`")
-    return str(python.resolve())
+    """Path of the Python that the Makefile has chosen."""
+    if not MAKEFILE_PYTHON.exists():
+        raise RunError(f"no Python environment at `{MAKEFILE_PYTHON}`: run `make package`")
+    return str(MAKEFILE_PYTHON.resolve())
+
+
+def older_interpreter() -> str:
+    """Path of the Python for the environments in `NEED_OLDER_PYTHON`. It comes from conda-forge."""
+
+    def make(folder: Path, _sources: list[Path]) -> None:
+        words = [str(MAKEFILE_PYTHON), str(ROOT / "e2e" / "conda.py"), str(folder), f"python={OLDER_PYTHON}"]
+        command(words, f"install Python {OLDER_PYTHON}")
+
+    return str(made("python", [], OLDER_PYTHON, make) / "bin" / "python")
 
 
 def made(name: str, sources: list[Path], tool: str, make: Maker) -> Path:
@@ -329,7 +344,7 @@ def sdist() -> Path:
 def node_version() -> str:
     """Version of Node.js, on which native packages depend."""
     if not shutil.which("node") or not shutil.which("npm"):
-        raise RunError("node or npm not found: install Node.js 20 or newer")
+        raise RunError("node or npm not found: install Node.js 26 or newer")
     return subprocess.run(["node", "--version"], check=True, capture_output=True, text=True).stdout.strip()  # noqa: S607
 
 

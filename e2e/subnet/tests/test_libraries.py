@@ -16,7 +16,7 @@ LIBRARIES = [
     pytest.param("fiber", "substrate-interface", marks=long),
     *(
         pytest.param(environment, library, marks=long)
-        for environment in ("bittensor-9", "bittensor-9@3.9", "bittensor-10.3", "bittensor-10.4", "bittensor-10@3.14")
+        for environment in ("bittensor-9", "bittensor-9@3.9", "bittensor-10.3", "bittensor-10.4", "bittensor-10@3.12")
         for library in ("blocking", "asynchronous")
     ),
 ]

@@ -140,7 +140,7 @@ def test_environment_of_uv_gets_the_hook_with_any_prefix(world: World, validator
 
 @pytest.mark.parametrize(
     "environment",
-    ["bittensor-10", pytest.param("bittensor-9@3.9", marks=long), pytest.param("bittensor-10@3.14", marks=long)],
+    ["bittensor-10", pytest.param("bittensor-9@3.9", marks=long), pytest.param("bittensor-10@3.12", marks=long)],
 )
 def test_zip_directory_needs_no_variable(world: World, validator: Node, tmp_path: Path, environment: str) -> None:
     prefix, venv = tmp_path / "prefix", tmp_path / "venv"

@@ -46,7 +46,7 @@ def run_subnet(validator: Node, miner: Node, environment: str, *, port: int = 0,
 def cases() -> list[object]:
     short = {("bittensor-10", "commit-reveal"), ("bittensor-11", "plain")}
     matrix = [(sdk, weights) for sdk in SDKS for weights in ("plain", "commit-reveal")]
-    matrix += [(sdk, "commit-reveal") for sdk in ("bittensor-9@3.9", "bittensor-10@3.14", "bittensor-11@3.14")]
+    matrix += [(sdk, "commit-reveal") for sdk in ("bittensor-9@3.9", "bittensor-10@3.12", "bittensor-11@3.12")]
     return [pytest.param(*case, marks=() if case in short else long) for case in matrix]
 
 

@@ -28,7 +28,7 @@ import packages
 if TYPE_CHECKING:
     from settings import Release, Settings
 
-UV = "uv==0.13.15"
+UV = "uv==0.14.1"
 # The file in a complete environment that has its name.
 MARK = "mycelium-v1"
 # Where an environment comes from, and the file in one that has started empty.

@@ -38,8 +38,8 @@ pub(crate) const DATA_VOLUME: &str = crds::v1alpha1::files::DATA_VOLUME;
 pub(super) const SOURCE_SUB_PATH: &str = sidecar_data::SOURCE;
 pub(super) const SOURCE_HOME: &str = crds::v1alpha1::source::HOME;
 
-/// Minor versions of Python 3 that the hook supports.
-const PYTHON_VERSIONS: std::ops::RangeInclusive<u8> = 9..=14;
+/// Minor versions of Python 3 that find the hook without `PYTHONPATH`.
+const PYTHON_VERSIONS: std::ops::RangeInclusive<u8> = 9..=15;
 
 /// A volume mount, with the spec field that requires it.
 #[derive(Clone)]

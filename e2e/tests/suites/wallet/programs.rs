@@ -155,7 +155,7 @@ fn sdk_10_without_key_runs_as_any_user_and_keeps_its_state() -> Result<()> {
 fn sdk_11_without_key_runs_as_root() -> Result<()> {
     let (image, subnet) = (image("bittensor-11")?, Subnet::start("sidecar-11")?);
     run(&subnet, &image, name_address)?;
-    check_sidecar_mode(&subnet, "11.3.0")
+    check_sidecar_mode(&subnet, "11.3.11")
 }
 
 #[test]

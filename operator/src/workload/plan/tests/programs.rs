@@ -72,7 +72,7 @@ fn an_empty_wallet_has_the_defaults_of_the_sdk() {
     for path in ["/root/.bittensor/wallets/default", &by_variables] {
         assert_eq!(mount_at(main, path), Some(("mycelium-wallet", true)), "{path}");
     }
-    for path in ["/var/run/mycelium-hook", "/usr/local/lib/python39.zip", "/usr/lib/python314.zip"] {
+    for path in ["/var/run/mycelium-hook", "/usr/local/lib/python39.zip", "/usr/lib/python315.zip"] {
         assert_eq!(mount_at(main, path), Some(("mycelium-hook", true)), "{path}");
     }
     assert_eq!(variables["BT_NO_PARSE_CLI_ARGS"], "false");
