@@ -3,7 +3,7 @@
 # The targets `plugin` and `programs` are no images: with `--output DIRECTORY`, they write the plugin there, and the second one the sidecar too.
 #
 # Both base images must have the same version of Debian.
-ARG RUST=1.95.0
+ARG RUST=1.100.1
 ARG DEBIAN=bookworm
 ARG RUST_IMAGE=docker.io/library/rust:${RUST}-${DEBIAN}
 ARG BASE_IMAGE=docker.io/library/debian:${DEBIAN}-slim

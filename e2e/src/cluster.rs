@@ -451,9 +451,9 @@ pub fn network_namespace(layout: &Layout) -> PathBuf {
 }
 
 fn is_ready(nodes: &Value, name: &str) -> bool {
-    let items = nodes["items"].as_array().map(Vec::as_slice).unwrap_or_default();
+    let items = nodes["items"].as_array().map_or_default(Vec::as_slice);
     items.iter().filter(|node| node["metadata"]["name"] == name).any(|node| {
-        let conditions = node["status"]["conditions"].as_array().map(Vec::as_slice).unwrap_or_default();
+        let conditions = node["status"]["conditions"].as_array().map_or_default(Vec::as_slice);
         conditions.iter().any(|condition| condition["type"] == "Ready" && condition["status"] == "True")
     })
 }

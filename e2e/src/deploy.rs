@@ -311,7 +311,7 @@ fn split(reference: &str) -> Result<(&str, &str)> {
 }
 
 fn unfinished_deployments(list: &Value) -> Vec<String> {
-    let items = list["items"].as_array().map(Vec::as_slice).unwrap_or_default();
+    let items = list["items"].as_array().map_or_default(Vec::as_slice);
     items
         .iter()
         .filter(|item| {
@@ -330,9 +330,9 @@ fn unfinished_deployments(list: &Value) -> Vec<String> {
 
 /// Last message of each failed container.
 fn last_words(pods: &Value) -> Vec<String> {
-    let items = pods["items"].as_array().map(Vec::as_slice).unwrap_or_default();
+    let items = pods["items"].as_array().map_or_default(Vec::as_slice);
     let containers = items.iter().flat_map(|pod| {
-        let of = |field: &str| pod["status"][field].as_array().map(Vec::as_slice).unwrap_or_default();
+        let of = |field: &str| pod["status"][field].as_array().map_or_default(Vec::as_slice);
         of("initContainerStatuses").iter().chain(of("containerStatuses")).map(move |container| (pod, container))
     });
     containers
@@ -349,12 +349,12 @@ fn last_words(pods: &Value) -> Vec<String> {
 
 /// For each Validator and Miner: `Ok` if it is Ready, otherwise the reason. A Validator must also be in the group.
 fn readiness(list: &Value) -> Vec<Result<(), String>> {
-    let items = list["items"].as_array().map(Vec::as_slice).unwrap_or_default();
+    let items = list["items"].as_array().map_or_default(Vec::as_slice);
     let nodes = items.iter().filter(|item| item["kind"] == "Validator" || item["kind"] == "Miner");
     nodes
         .map(|node| {
             let name = node["metadata"]["name"].as_str().unwrap_or_default();
-            let conditions = node["status"]["conditions"].as_array().map(Vec::as_slice).unwrap_or_default();
+            let conditions = node["status"]["conditions"].as_array().map_or_default(Vec::as_slice);
             let Some(ready) = conditions.iter().find(|condition| condition["type"] == "Ready") else {
                 return Err(format!("{name}: the operator has not reconciled it yet"));
             };

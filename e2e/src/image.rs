@@ -207,7 +207,7 @@ impl Workspace {
 }
 
 fn program_image(name: &str, program: &Path, bases: &Bases) -> Result<Image> {
-    let file = program.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
+    let file = program.file_name().map_or_default(|name| name.to_string_lossy().into_owned());
     let content = fs::read(program).with_context(|| format!("cannot read `{}`", program.display()))?;
     let mut files = Files::default();
     files.add(&format!("usr/bin/{file}"), 0o755, content);

@@ -37,7 +37,7 @@ use kube::{Client, ResourceExt as _};
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use serde_json::{Value, json};
 use sidecar_metagraph::fake::{FakeChain, neuron};
 use sidecar_metagraph::keys::public_hotkey;
@@ -190,7 +190,7 @@ impl World {
 
     /// Runs an operator and restarts it whenever it exits, as Kubernetes does.
     async fn keep_operator(self: Arc<Self>, replica: &'static str) {
-        for life in 0.. {
+        for life in 0..u64::MAX {
             // A restarted container keeps the name of its pod.
             let identity = if self.chance.happens(0.5) { replica.to_owned() } else { format!("{replica}-{life}") };
             let image = *self.sidecar_image.lock();

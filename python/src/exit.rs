@@ -41,7 +41,7 @@ impl Pass {
 impl Drop for Pass {
     fn drop(&mut self) {
         // A fork resets the count, also if its thread has a pass.
-        let _ = PASSES.fetch_update(SeqCst, SeqCst, |passes| passes.checked_sub(1));
+        let _ = PASSES.try_update(SeqCst, SeqCst, |passes| passes.checked_sub(1));
     }
 }
 

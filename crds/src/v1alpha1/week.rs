@@ -237,7 +237,7 @@ impl Epoch {
             burn,
         } = *self;
         let numbers = [Some(alpha_per_day), tao_per_day, disk_percent, rank, vtrust, others_vtrust, stake, peers, burn];
-        let numbers = numbers.map(|number| number.map(four_digits).unwrap_or_default()).join(",");
+        let numbers = numbers.map(|number| number.map_or_default(four_digits)).join(",");
         format!("{},{count},{restarts},{};", time.as_second(), numbers.trim_end_matches(','))
     }
 }
@@ -282,7 +282,7 @@ impl Week {
 impl WorkloadStatus {
     /// The rows of `week`.
     pub fn epochs(&self) -> Week {
-        self.week.as_ref().map(|week| Week::parse(&week.epochs)).unwrap_or_default()
+        self.week.as_ref().map_or_default(|week| Week::parse(&week.epochs))
     }
 }
 

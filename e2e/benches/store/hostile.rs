@@ -240,7 +240,7 @@ impl Miner {
     /// Never returns. Counts the requests that the store accepts.
     async fn attack(&self, kind: Attack, accepted: &Cell<u64>) {
         let channel = self.connect();
-        for round in 0_u64.. {
+        for round in 0..u64::MAX {
             let is_accepted = self.request(&channel, kind, round, accepted).await.is_ok();
             accepted.set(accepted.get() + u64::from(is_accepted));
             sleep(if is_accepted { PAUSE } else { REFUSED_PAUSE }).await;

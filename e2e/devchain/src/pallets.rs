@@ -3,6 +3,7 @@
     not(test),
     expect(clippy::wildcard_imports, reason = "a pallet has about a hundred storage items, which all its modules use")
 )]
+#![expect(clippy::clone_on_copy, reason = "the macros of FRAME clone every field of a call or an event")]
 
 pub mod admin_utils;
 pub mod commitments;

@@ -154,7 +154,7 @@ fn greet(
 /// Key URI and address of a development account.
 fn dev_account(name: &str) -> [String; 2] {
     let uri = format!("//{name}");
-    let address = account(&uri).map(|account| address(&account)).unwrap_or_default();
+    let address = account(&uri).map_or_default(|account| address(&account));
     [uri, address]
 }
 

@@ -115,7 +115,7 @@ impl Files {
         let entries = fs::read_dir(folder).with_context(|| format!("cannot read `{}`", folder.display()))?;
         for entry in entries {
             let path = entry.with_context(|| format!("cannot read `{}`", folder.display()))?.path();
-            let name = path.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
+            let name = path.file_name().map_or_default(|name| name.to_string_lossy().into_owned());
             let inside = format!("{prefix}/{name}");
             if skipped.contains(&name.as_str()) {
                 continue;

@@ -141,7 +141,7 @@ impl Plan {
         values::check_endpoints(&args.endpoint)?;
         let cluster = Cluster::find(kubectl, scratch)?;
         let server = if cluster.is_none() { Some(Server::read()?) } else { None };
-        let mut checks = server.as_ref().map(|server| server.checks(args.pod_network)).unwrap_or_default();
+        let mut checks = server.as_ref().map_or_default(|server| server.checks(args.pod_network));
         checks.extend(cluster.iter().flat_map(Cluster::checks));
         if let Some(cluster) = &cluster
             && checks.iter().all(|check| check.level != Level::Failed)

@@ -245,7 +245,7 @@ impl History {
     }
 
     pub(super) fn working_updates(&self) -> Vec<Update> {
-        self.working.as_ref().map(|working| Update::of(&working.pod)).unwrap_or_default()
+        self.working.as_ref().map_or_default(|working| Update::of(&working.pod))
     }
 
     /// Returns the newest recorded git commit for this repository and ref.

@@ -156,7 +156,7 @@ fn updates(
     target: &Target,
     release: &Following,
 ) -> Option<(UpdatesStatus, Verdict)> {
-    let running = target.pod().map(Update::of).unwrap_or_default();
+    let running = target.pod().map_or_default(Update::of);
     let failure = match release.state {
         ReleaseState::Undone(number) => history.get(number).map(|entry| (entry, &entry.updates)),
         _ if new_in(&history.updates, &running).is_empty() => None,
@@ -283,7 +283,7 @@ fn canary_state(facts: &Facts<'_>, history: &History, target: &Target, assessmen
         Health::Idle
     };
     CanaryState {
-        running: facts.pod.map(|pod| Revision::of(pod).shared).unwrap_or_default(),
+        running: facts.pod.map_or_default(|pod| Revision::of(pod).shared),
         proven: history.working.as_ref().map(|working| (working.revision().shared, working.proof)),
         failed: history.shared_failure(),
         required: assessment.required,

@@ -299,7 +299,7 @@ pub(crate) trait WorkloadResource:
             key: self.key(),
             uid: self.uid().unwrap_or_default(),
             generation: self.meta().generation,
-            created: self.creation_timestamp().map(|time| time.0).unwrap_or_default(),
+            created: self.creation_timestamp().map_or_default(|time| time.0),
             annotations: self.annotations().clone(),
             has_finalizer: self.finalizers().iter().any(|finalizer| finalizer == labels::FINALIZER),
             active_replica: self.active_replica(),

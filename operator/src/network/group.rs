@@ -6,7 +6,7 @@ use crds::v1alpha1::conditions::reason::QUORUM_LOST;
 use crds::v1alpha1::{MemberStatus, NetworkGroupStatus, VoterStatus};
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use rand::RngCore as _;
+use rand::Rng as _;
 use sidecar_util::group::{GroupRecord, LEADERLESS_MAX, Observation, State};
 use sidecar_util::{Hotkey, random};
 

@@ -103,7 +103,7 @@ fn members(ctx: &Context, network: &Network, validators: &[Validator]) -> Vec<Me
         let member = |replica: u8| MemberStatus {
             hotkey: (*hotkey).to_owned(),
             replica: Some(replica).filter(|replica| *replica > 0),
-            address: service::peer_address(&key, Some(replica).filter(|_| count > 1)),
+            address: service::peer_address(&key, (count > 1).then_some(replica)),
             name: key.path(),
         };
         let numbers = replicas::numbers(validator.active_replica().unwrap_or_default(), count);

@@ -156,7 +156,7 @@ mod tests {
             address: "b.a.svc:9101".into(),
         }];
         let group = with_founder(group::next(before, &own, &seen, Timestamp::UNIX_EPOCH).unwrap(), network);
-        let reason = members_joined(network, Some(&group), &seen).map(|verdict| verdict.reason).unwrap_or_default();
+        let reason = members_joined(network, Some(&group), &seen).map_or_default(|verdict| verdict.reason);
         (group, reason)
     }
 

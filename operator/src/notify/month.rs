@@ -5,7 +5,7 @@ use crds::v1alpha1::{NeuronStatus, Phase, WatchdogStatus, WorkloadStatus, neuron
 use jiff::civil::time;
 use jiff::{SignedDuration, Timestamp};
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use sidecar_util::{Alpha, MechanismColumns, Metagraph, Score, http};
 
 use super::daily::{self, Daily};

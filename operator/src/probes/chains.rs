@@ -186,7 +186,7 @@ impl Chains {
     /// Returns the latest known state of a Network's chain, which is empty before the first read.
     pub(crate) fn state(&self, network: &Network) -> ChainState {
         let chains = self.by_network.lock();
-        chains.get(&network.name_any()).map(|chain| ChainState::from(&**chain.view.borrow())).unwrap_or_default()
+        chains.get(&network.name_any()).map_or_default(|chain| ChainState::from(&**chain.view.borrow()))
     }
 
     /// Returns the minimum version key that the Network's subnet accepts for weights, or `None` if it cannot be read

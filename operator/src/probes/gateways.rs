@@ -118,7 +118,7 @@ impl Gateways {
 
     /// Maintains the Secret, and calls `on_change` whenever the gateways' addresses change.
     pub(crate) async fn run(&self, client: &Client, on_change: impl Fn()) -> Infallible {
-        let Some(name) = &self.secret else { return std::future::pending().await };
+        let Some(name) = &self.secret else { std::future::pending().await };
         let secrets = Api::namespaced(client.clone(), &self.namespace);
         loop {
             let before = self.key.lock().clone();

@@ -387,7 +387,7 @@ impl Rollout<'_> {
             voters: newest.map_or(0, |group| group.voters.len()),
         };
 
-        let chain = self.stores.network(network).map(|network| self.chains.state(&network)).unwrap_or_default();
+        let chain = self.stores.network(network).map_or_default(|network| self.chains.state(&network));
         let views = workloads.iter().map(|(key, workload)| {
             let own = polls.get(*key).and_then(|poll| poll.body()?.group.as_ref());
             let neuron = workload.report.hotkey.and_then(|hotkey| chain.metagraph.as_ref()?.by_hotkey(&hotkey));

@@ -141,7 +141,7 @@ impl Holder {
         if self.seen.as_ref().is_none_or(|(seen, _)| seen != version) {
             self.seen = Some((version.clone(), Instant::now()));
         }
-        let unchanged = self.seen.as_ref().map(|(_, since)| since.elapsed().as_secs()).unwrap_or_default();
+        let unchanged = self.seen.as_ref().map_or_default(|(_, since)| since.elapsed().as_secs());
         if holder.is_empty() || unchanged >= if holder == identity { 16 } else { 30 } {
             let time = format!("{:.6}", crate::clock::now());
             let spec = json!({ "holderIdentity": identity, "leaseDurationSeconds": 30, "renewTime": time });

@@ -68,7 +68,7 @@ impl Fleet {
         }
         let chain = world.chain.clone();
         tokio::spawn(async move {
-            for block in 2.. {
+            for block in 2..u64::MAX {
                 sleep(Duration::from_secs(2)).await;
                 chain.set_block(block);
             }

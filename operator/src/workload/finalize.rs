@@ -174,7 +174,7 @@ fn request_deletion<N: WorkloadResource>(
     let now = clock::now();
     let is_ready = pod_health::is_ready(pod);
     let report = Report {
-        network: workload.map(WorkloadResource::network).unwrap_or_default().to_owned(),
+        network: workload.map_or_default(WorkloadResource::network).to_owned(),
         hotkey: workload.and_then(recorded_hotkey),
         pod: if is_ready { PodState::Ready } else { PodState::Down },
         ready_since: if is_ready { pod_health::since(pod) } else { None },

@@ -225,7 +225,7 @@ pub(crate) async fn observe(ctx: &Context, workload: &Workload) -> Result<Observ
         foreign: ctx.caches.foreign_objects(namespace),
         imported_claim,
         unlabelled_claim: volumes::unlabelled_claim(ctx, workload, wanted.as_ref()),
-        chain: network.as_ref().map(|network| ctx.chains.state(network)).unwrap_or_default(),
+        chain: network.as_ref().map_or_default(|network| ctx.chains.state(network)),
         hotkey: Some(hotkey),
         hotkey_change,
         has_secret,

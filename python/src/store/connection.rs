@@ -230,7 +230,7 @@ fn cause(status: &Status) -> String {
 
 /// The errors around the innermost one contain no details.
 pub(super) fn innermost(error: &(dyn Error + 'static)) -> String {
-    causes(Some(error)).last().map(ToString::to_string).unwrap_or_default()
+    causes(Some(error)).last().map_or_default(ToString::to_string)
 }
 
 fn causes<'a>(error: Option<&'a (dyn Error + 'static)>) -> impl Iterator<Item = &'a (dyn Error + 'static)> {

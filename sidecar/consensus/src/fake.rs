@@ -188,7 +188,7 @@ impl FakeTransport {
         }
         let is_unreadable = self.network.state.lock().unreadable.contains(request.kind());
         let reply = if is_unreadable {
-            crate::WireError::Decode(postcard::Error::SerdeDeCustom).into()
+            crate::WireError::Decode(serde::de::Error::custom("unknown kind of request")).into()
         } else {
             consensus.handle(request, Some(self.hotkey)).await
         };

@@ -6,14 +6,16 @@
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
-use std::io::{self, Read, Write};
+use std::io::{self, Read};
 use std::ops::Bound;
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
+use digest_io::IoWrapper;
 use sha1::{Digest, Sha1};
 use sha2::Sha256;
+use sha2::digest::Update;
 
 use crate::area::{Area, Tree};
 use crate::class::Class;
@@ -109,10 +111,10 @@ impl Blob {
     }
 }
 
-fn hash<D: Digest + Write>(mut content: impl Read) -> io::Result<Vec<u8>> {
-    let mut digest = D::new();
+fn hash<D: Digest + Update>(mut content: impl Read) -> io::Result<Vec<u8>> {
+    let mut digest = IoWrapper(D::new());
     io::copy(&mut content, &mut digest)?;
-    Ok(digest.finalize().to_vec())
+    Ok(digest.0.finalize().to_vec())
 }
 
 fn read_index(tree: &Tree, path: &Path) -> Option<Vec<(PathBuf, Blob)>> {

@@ -145,7 +145,7 @@ fn registered_entry(before: Option<&Entry>, neuron: &Neuron, block: u64, rules: 
     let before = before.filter(|before| before.reason != EntryReason::Deregistered);
     let is_validator = neuron.validator_permit || rules.declared.contains(&neuron.hotkey);
     let kind = if is_validator { NodeKind::Validator } else { NodeKind::Miner };
-    let liveness = before.map(|before| before.liveness).unwrap_or_default();
+    let liveness = before.map_or_default(|before| before.liveness);
     // A new address has not been probed yet.
     let same_address = before.filter(|before| before.address() == neuron.axon.as_ref().map(address));
     let mut entry = Entry {

@@ -185,7 +185,7 @@ impl Registry {
         }
         let mut state = self.state.write();
         let minimum_stake = state.rules.minimum_stake;
-        let block = state.block.map(|(block, _)| block).unwrap_or_default();
+        let block = state.block.map_or_default(|(block, _)| block);
         let entry = state.entries.get_mut(hotkey).filter(|entry| changes(entry))?;
         let before = entry.clone();
         change(entry);

@@ -44,7 +44,7 @@ impl Signer {
     /// Returns the encryption context, which binds the handed-over requests to a format version, a subnet and a chain.
     fn handover_context(&self) -> String {
         let network = self.network.borrow();
-        let chain = network.genesis_hash.map(|hash| hash.to_string()).unwrap_or_default();
+        let chain = network.genesis_hash.map_or_default(|hash| hash.to_string());
         format!("handover 1 {} {chain}", network.netuid)
     }
 }

@@ -308,7 +308,7 @@ pub(crate) fn identity(machine: Option<&str>) -> String {
         "" => "sidecar",
         host => host,
     };
-    let machine = machine.map(|name| format!("@{name}")).unwrap_or_default();
+    let machine = machine.map_or_default(|name| format!("@{name}"));
     format!("{host}_{:016x}{machine}", random::value::<u64>())
 }
 

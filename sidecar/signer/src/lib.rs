@@ -326,7 +326,7 @@ impl Signer {
             protects_funds,
         });
         let weak = Arc::downgrade(&signer);
-        signer.metrics.read_from(move || weak.upgrade().map(|signer| signer.gauges()).unwrap_or_default());
+        signer.metrics.read_from(move || weak.upgrade().map_or_default(|signer| signer.gauges()));
         Ok(signer)
     }
 
@@ -751,6 +751,6 @@ impl Signer {
 
 /// Returns the string that ties a state file to one signing account and one chain: the account and the genesis hash.
 fn subject(account: Hotkey, network: &NetworkConfig) -> String {
-    let genesis = network.genesis_hash.map(|hash| hash.to_string()).unwrap_or_default();
+    let genesis = network.genesis_hash.map_or_default(|hash| hash.to_string());
     format!("{account} {genesis}")
 }

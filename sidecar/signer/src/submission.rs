@@ -145,7 +145,7 @@ impl Gate for LeaseGate {
     }
 
     fn recorded(&self) -> Vec<AttemptRecord> {
-        self.0.upgrade().map(|signer| signer.lease.attempts()).unwrap_or_default()
+        self.0.upgrade().map_or_default(|signer| signer.lease.attempts())
     }
 
     fn needs_journal(&self) -> bool {

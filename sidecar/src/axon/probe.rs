@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{FutureExt, StreamExt};
-use rand::RngCore;
+use rand::Rng;
 use reqwest::{Client, StatusCode, redirect};
 use sidecar_peer::Entry;
 use sidecar_peer::handshake::record::{self, PeerRecord, RECORD_BYTES_MAX};

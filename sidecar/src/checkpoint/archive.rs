@@ -29,7 +29,7 @@ const EXTENSION_VERSION: u32 = 1;
 
 /// Minimum, average and maximum size of a part, before compression. With these sizes, a 16 MiB checkpoint needs about
 /// 200 keys in the store, and changing a database page rewrites only one part.
-const PART_BYTES: [u32; 3] = [16 << 10, 64 << 10, 256 << 10];
+const PART_BYTES: [usize; 3] = [16 << 10, 64 << 10, 256 << 10];
 
 /// A file, directory or symlink in a checkpoint. The fields are serialised by position, so their order must not change.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -154,7 +154,7 @@ impl Snapshot {
     fn encode(&self) -> Vec<u8> {
         const PLAIN: &str = "bytes and numbers always serialize";
         let (state, others): (Vec<_>, Vec<_>) = self.files.entries.iter().partition(|entry| entry.path().is_relative());
-        let bytes = postcard::to_stdvec(&state).expect(PLAIN);
+        let mut bytes = postcard::to_vec(&state).expect(PLAIN);
         if self.files.scope.is_plain() && self.update.is_none() && self.outdated.is_empty() && self.origin.is_none() {
             return bytes;
         }
@@ -168,7 +168,8 @@ impl Snapshot {
             origin: self.origin.clone(),
         };
         let of_copy = self.copy.as_ref().map_or(&[][..], |(_, files)| &files.entries);
-        postcard::to_extend(&(serde_json::json!(header).to_string(), others, of_copy), bytes).expect(PLAIN)
+        postcard::to_extend(&(serde_json::json!(header).to_string(), others, of_copy), &mut bytes).expect(PLAIN);
+        bytes
     }
 }
 
@@ -210,7 +211,7 @@ fn id_of(part: &[u8]) -> String {
 /// The part cannot be decompressed, or its hash does not match `id`.
 pub(crate) fn append_part(bytes: &mut Vec<u8>, id: &str, compressed: &[u8]) -> anyhow::Result<()> {
     let (start, [.., max]) = (bytes.len(), PART_BYTES);
-    let read = DeflateDecoder::new(compressed).take(max.into()).read_to_end(bytes);
+    let read = DeflateDecoder::new(compressed).take(max as u64).read_to_end(bytes);
     ensure!(read.is_ok() && id_of(&bytes[start..]) == id, "part {id} has another content");
     Ok(())
 }
@@ -280,7 +281,7 @@ mod tests {
             "skipped":[{"path":"/code/home/model","bytes":9,"reason":"tooLarge"}]}"#;
         let list = |path| vec![entry(path, Content::File(b"hi".to_vec()))];
         let stored = |header: &str, path| {
-            postcard::to_stdvec(&(list("a"), header.replace("SCOPE", SCOPE), list(path), list("c"))).unwrap()
+            postcard::to_vec(&(list("a"), header.replace("SCOPE", SCOPE), list(path), list("c"))).unwrap()
         };
         let snapshot = decode(&stored(HEADER, "/code/home/b")).unwrap();
         assert_eq!(snapshot.files.entries, [list("a"), list("/code/home/b")].concat());
@@ -327,7 +328,7 @@ mod tests {
             vec![link("a"), file("l/b")],
         ];
         for entries in cases {
-            assert!(decode(&postcard::to_stdvec(&entries).unwrap()).is_err(), "{entries:?}");
+            assert!(decode(&postcard::to_vec(&entries).unwrap()).is_err(), "{entries:?}");
         }
     }
 

@@ -108,7 +108,7 @@ impl CheckpointStore<'_> {
 
     fn find(&self, range: &Range) -> Vec<KeyValue> {
         // A revision that is not in the history has no keys.
-        self.member.replica().read(|keys| keys.range(range)).map(|found| found.keys).unwrap_or_default()
+        self.member.replica().read(|keys| keys.range(range)).map_or_default(|found| found.keys)
     }
 
     fn get(&self, key: &str) -> Option<KeyValue> {
@@ -273,7 +273,7 @@ impl CheckpointStore<'_> {
     fn check_room(&self, parts: u64, bytes: u64) -> Result<(), CheckpointError> {
         let (caller, bytes) = (self.writer.caller(), bytes.saturating_add((parts + 2) * PART_OVERHEAD_BYTES));
         let field = self.member.replica().read_state(|state| {
-            let limits = state.access().map(|table| table.limits(caller)).unwrap_or_default();
+            let limits = state.access().map_or_default(|table| table.limits(caller));
             let usage = state.keyspace().usage(caller);
             if state.keyspace().data_bytes().saturating_add(bytes) >= state.size_bytes() {
                 Some("`spec.store.sizeMiB` of the Network")

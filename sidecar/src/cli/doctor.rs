@@ -122,7 +122,7 @@ async fn measure_limit(endpoint: &Endpoint, format: Format) -> anyhow::Result<()
         Some(refusal) => format!("and refused the next one ({})", printable(refusal)),
         None => "and refused none".to_owned(),
     };
-    let pause = found.pause_seconds.map(|seconds| format!(" It asked for a pause of {seconds} s.")).unwrap_or_default();
+    let pause = found.pause_seconds.map_or_default(|seconds| format!(" It asked for a pause of {seconds} s."));
     show(&format!(
         "{endpoint} accepted {} calls in {:.1} s on one WebSocket, {end}.{pause}\n",
         found.accepted, found.seconds

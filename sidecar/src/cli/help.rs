@@ -26,7 +26,7 @@ pub(super) fn with_command_groups(root: Command) -> Command {
         lines.push(format!("\n{header}{title} Commands:{header:#}"));
         for command in names.iter().filter_map(|name| root.find_subcommand(name)) {
             let name = command.get_name();
-            let about = command.get_about().map(ToString::to_string).unwrap_or_default();
+            let about = command.get_about().map_or_default(ToString::to_string);
             lines.push(format!("  {literal}{name:width$}{literal:#}  {about}"));
         }
     }

@@ -50,5 +50,5 @@ pub(super) fn amount(tao: Tao) -> String {
 }
 
 pub(super) fn state_of(signer: &SignerStatus) -> String {
-    word(signer.state) + &signer.detail.as_ref().map(|detail| format!(": {detail}")).unwrap_or_default()
+    word(signer.state) + &signer.detail.as_ref().map_or_default(|detail| format!(": {detail}"))
 }

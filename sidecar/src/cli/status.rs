@@ -93,6 +93,6 @@ fn render(body: &StatusBody, output: Output) -> String {
 fn summary(status: &MechanismStatus) -> String {
     let weights =
         status.weights_age_blocks.map_or_else(|| "no weights".to_owned(), |age| format!("weights {age} blocks old"));
-    let commit = status.last_commit.as_ref().map(|commit| format!(" ({})", word(commit.state))).unwrap_or_default();
+    let commit = status.last_commit.as_ref().map_or_default(|commit| format!(" ({})", word(commit.state)));
     format!("{}: {weights}{commit}, incentive {}", status.mechanism, share(status.incentive))
 }

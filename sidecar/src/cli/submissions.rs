@@ -73,6 +73,6 @@ fn render_one(body: &SubmissionBody) -> String {
 
 /// Formats the block at which committed weights are revealed, followed by the state of the reveal.
 fn reveal(body: &SubmissionBody) -> String {
-    let state = body.reveal_state.map(|state| format!(" ({})", word(state))).unwrap_or_default();
+    let state = body.reveal_state.map_or_default(|state| format!(" ({})", word(state)));
     or_none(body.reveal_block) + &state
 }

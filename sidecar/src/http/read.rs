@@ -60,7 +60,7 @@ pub(crate) fn status(call: Call) -> Result<Status, Problem> {
         netuid: network.netuid,
         chain,
         neuron: own.cloned(),
-        mechanisms: held.zip(own).map(|(held, own)| node.mechanisms(held, own)).unwrap_or_default(),
+        mechanisms: held.zip(own).map_or_default(|(held, own)| node.mechanisms(held, own)),
         registry: app.subnet.registry.status(),
         group: app.group.borrow().status(),
         signer: app.signer.get().map(|signer| signer.status()),

@@ -327,7 +327,7 @@ impl ReplicatedState {
     fn author<'a>(&self, caller: &'a str, command: &keyspace::Command) -> Result<keyspace::Author<'a>, KeyspaceError> {
         self.judge(caller, &command.uses()).map_err(|_| KeyspaceError::PermissionDenied)?;
         self.check_space(command)?;
-        let limits = self.access.as_ref().map(|table| table.limits(caller)).unwrap_or_default();
+        let limits = self.access.as_ref().map_or_default(|table| table.limits(caller));
         let [keys, bytes] = [limits.keys, limits.bytes].map(|limit| limit.unwrap_or(u64::MAX));
         Ok(keyspace::Author { name: caller, quota: keyspace::Usage { keys, bytes } })
     }

@@ -45,5 +45,5 @@ pub enum SnapshotError {
     #[error("cannot read the snapshot: {cause}")]
     Read { cause: String },
     #[error("cannot decode the snapshot")]
-    Decode(#[source] postcard::Error),
+    Decode(#[source] postcard::DeserializerError<postcard::UnexpectedEnd, std::convert::Infallible>),
 }

@@ -169,6 +169,7 @@ pub(crate) fn encode(value: &impl Serialize) -> Vec<u8> {
     append(value, Vec::new())
 }
 
-pub(crate) fn append(value: &impl Serialize, bytes: Vec<u8>) -> Vec<u8> {
-    postcard::to_extend(value, bytes).expect("postcard supports all types of the state, and a Vec can grow")
+pub(crate) fn append(value: &impl Serialize, mut bytes: Vec<u8>) -> Vec<u8> {
+    postcard::to_extend(value, &mut bytes).expect("postcard supports all types of the state, and a Vec can grow");
+    bytes
 }

@@ -2,7 +2,7 @@
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::{TcpListener, TcpStream};
-use std::sync::{Arc, mpsc};
+use std::sync::mpsc;
 
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 use tokio_rustls::rustls::ServerConfig;
@@ -27,7 +27,7 @@ fn certificate(authority_name: &str) -> (ServerConfig, String) {
     let server =
         CertificateParams::new(["127.0.0.1", NAME].map(str::to_owned)).unwrap().signed_by(&key, &authority).unwrap();
     // The test process has no default crypto provider.
-    let provider = Arc::new(tokio_rustls::rustls::crypto::ring::default_provider());
+    let provider = sidecar_transport::tls::provider();
     let config = ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .unwrap()

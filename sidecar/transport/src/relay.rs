@@ -127,8 +127,8 @@ fn is_handshake(head: &str) -> bool {
 fn rewrite(head: &str, url: &Url) -> String {
     let mut lines = head.lines().take_while(|line| !line.is_empty());
     let method = lines.next().and_then(|line| line.split(' ').next()).unwrap_or_default();
-    let query = url.query().map(|query| format!("?{query}")).unwrap_or_default();
-    let port = url.port().map(|port| format!(":{port}")).unwrap_or_default();
+    let query = url.query().map_or_default(|query| format!("?{query}"));
+    let port = url.port().map_or_default(|port| format!(":{port}"));
     let host = url.host_str().unwrap_or_default();
     let mut rewritten = format!("{method} {}{query} HTTP/1.1\r\nHost: {host}{port}\r\n", url.path());
     if let Some(authorization) = credentials::authorization(url) {

@@ -70,15 +70,16 @@ pub(crate) async fn open(endpoint: &Endpoint) -> Result<Stream, Cause> {
         return Ok(Either::Left(socket));
     }
     // rustls needs a default crypto provider. An existing one stays.
-    let _ = rustls::crypto::ring::default_provider().install_default();
-    let tls = TlsConnector::from(Arc::new(ClientConfig::with_platform_verifier()));
+    let _ = Arc::unwrap_or_clone(tls::provider()).install_default();
+    let config = ClientConfig::with_platform_verifier().map_err(UntrustedCertificate)?;
+    let tls = TlsConnector::from(Arc::new(config));
     Ok(Either::Right(tls.connect(host.to_owned().try_into()?, socket).await.map_err(untrusted)?))
 }
 
 /// Opens a socket through the proxy in `HTTPS_PROXY`. Returns `None` if no proxy is configured for this host.
 async fn tunnel(host: &str, port: u16) -> Result<Option<TcpStream>, Cause> {
     let variable = |name: &str| std::env::var(name).or_else(|_| std::env::var(name.to_lowercase())).unwrap_or_default();
-    let matcher = Matcher::builder().https(variable("HTTPS_PROXY")).no(variable("NO_PROXY")).build();
+    let matcher = Matcher::builder().https(variable("HTTPS_PROXY")).no(variable("NO_PROXY")).build_lossy();
     let target = format!("https://{host}:{port}").parse()?;
     let Some(proxy) = matcher.intercept(&target) else { return Ok(None) };
     // This address is safe to show in errors, because `hyper_util` has removed the user name and password.

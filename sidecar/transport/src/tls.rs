@@ -67,6 +67,7 @@ pub fn server(
 }
 
 /// Returns the rustls crypto provider that all connections use.
+#[expect(deprecated, reason = "kube and oci-client use ring too, and aws-lc-rs would add a large C build")]
 pub fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }

@@ -4,14 +4,14 @@
 //! would all generate the same secrets. `clippy.toml` therefore forbids the thread-local generator in `rand`, except
 //! through `random_range`, which is for values that are not secret, such as jitter.
 
+use rand::RngExt as _;
 use rand::distr::{Distribution, StandardUniform};
 use rand::rand_core::UnwrapErr;
-use rand::rngs::OsRng;
-use rand::{Rng as _, TryRngCore as _};
+use rand::rngs::SysRng;
 
 /// Returns a stateless generator, which panics if the operating system cannot provide random numbers.
-pub fn generator() -> UnwrapErr<OsRng> {
-    OsRng.unwrap_err()
+pub fn generator() -> UnwrapErr<SysRng> {
+    UnwrapErr(SysRng)
 }
 
 /// Returns a random number or array.

@@ -38,7 +38,7 @@ pub(super) fn earnings_fell(workload: &WorkloadStatus, is_validator: bool) -> Op
         if is_validator { "dividends" } else { "earnings" },
         fall.usual_alpha_per_day,
         four_digits(alpha_per_day),
-        fall.explanation.as_ref().map(|text| format!(", because {text}")).unwrap_or_default()
+        fall.explanation.as_ref().map_or_default(|text| format!(", because {text}"))
     );
     let cause = fall.cause.map(|cause| cause.name().into());
     Some(Problem { cause, ..Problem::new(Health::Warning, EARNINGS_FELL, message) })

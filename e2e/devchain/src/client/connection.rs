@@ -209,7 +209,7 @@ fn decode_hex<V: Decode>(text: &str) -> anyhow::Result<V> {
 fn explain(error: jsonrpsee::core::ClientError) -> anyhow::Error {
     match error {
         jsonrpsee::core::ClientError::Call(error) => {
-            let data = error.data().map(|data| format!(": {}", data.get())).unwrap_or_default();
+            let data = error.data().map_or_default(|data| format!(": {}", data.get()));
             anyhow::anyhow!("{} {}{data}", error.code(), error.message())
         }
         other => other.into(),

@@ -805,9 +805,7 @@ fn yuma_3_bonds_match_when_one_validator_errs() {
 fn commitment_resets_bonds() {
     on_empty_chain(|| {
         let mut subnet = published(&[8, 1, 1, 0, 0]);
-        for uid in 0..3 {
-            subnet.mechanisms[0].bonds[uid] = vec![(3, 5_000), (4, 7_000)];
-        }
+        subnet.mechanisms[0].bonds[..3].fill(vec![(3, 5_000), (4, 7_000)]);
         subnet.write();
         let reset = || {
             let info = CommitmentInfo { fields: vec![Data::ResetBondsFlag].try_into().unwrap() };

@@ -11,6 +11,7 @@ use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail, ensure};
+use digest_io::IoWrapper;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -111,7 +112,7 @@ impl Directory {
 
     fn write_index(&self, index: &Index) -> Result<()> {
         let text = yaml(index)?;
-        let last_line = format!("{CHECKSUM}{:x}\n", Sha256::digest(&text));
+        let last_line = format!("{CHECKSUM}{}\n", hex::encode(Sha256::digest(&text)));
         write_durably(&self.path.join(INDEX), &[text.as_bytes(), last_line.as_bytes()])
             .with_context(|| self.unwritable())
     }
@@ -170,11 +171,11 @@ fn yaml(value: &impl Serialize) -> Result<String> {
 }
 
 fn checksum(mut file: &File, name: &str) -> Result<(u64, String)> {
-    let mut digest = Sha256::new();
+    let mut digest = IoWrapper(Sha256::new());
     file.rewind()?;
     let content = progress::check(&format!("verifying {name}"), Some(file.metadata()?.len())).wrap_read(file);
     let bytes = io::copy(&mut BufReader::with_capacity(1 << 18, content), &mut digest)?;
-    Ok((bytes, format!("{:x}", digest.finalize())))
+    Ok((bytes, hex::encode(digest.0.finalize())))
 }
 
 fn read_index(path: &Path) -> Result<Index> {
@@ -185,7 +186,7 @@ fn read_index(path: &Path) -> Result<Index> {
         bail!(NewerVersion { path: path.into(), found, supported: VERSION });
     }
     let (content, sum) = text.rsplit_once(CHECKSUM).with_context(damaged)?;
-    ensure!(format!("{:x}", Sha256::digest(content)) == sum.trim(), damaged());
+    ensure!(hex::encode(Sha256::digest(content)) == sum.trim(), damaged());
     let index: Index = serde_json::from_value(value).with_context(damaged)?;
     if let Some(file) = index.files().find(|file| file.name.contains('/') || file.name.starts_with('.')) {
         bail!(

@@ -174,7 +174,7 @@ fn mark_deleted(
     workloads: &BTreeMap<String, Workload>,
     prune: bool,
 ) -> Result<()> {
-    let prefix = kubectl.namespace.as_ref().map(|namespace| format!("{namespace}/")).unwrap_or_default();
+    let prefix = kubectl.namespace.as_ref().map_or_default(|namespace| format!("{namespace}/"));
     directory.update(|index| {
         index.nodes.retain(|name, backups| {
             if !name.starts_with(&prefix) {

@@ -39,7 +39,7 @@ impl Found {
     pub(super) fn new(claim: &ObjectMeta, report: &ExportReport) -> Self {
         Self {
             claim_uid: claim.uid.clone(),
-            created: claim.creation_timestamp.as_ref().map(|time| time.0).unwrap_or_default(),
+            created: claim.creation_timestamp.as_ref().map_or_default(|time| time.0),
             filled_at: legacy::filled_at(claim).max(report.origin.as_ref().and_then(filled_at)),
             has_data: report.has_data(),
             origin: report.origin.clone(),

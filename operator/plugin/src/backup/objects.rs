@@ -44,7 +44,7 @@ impl Object {
 
     /// Returns the object's reference for kubectl, such as `secret/NAME`.
     pub(super) fn resource(&self) -> String {
-        let group = self.api_version.split_once('/').map(|(group, _)| format!(".{group}")).unwrap_or_default();
+        let group = self.api_version.split_once('/').map_or_default(|(group, _)| format!(".{group}"));
         format!("{}{group}/{}", self.kind.to_lowercase(), self.name())
     }
 

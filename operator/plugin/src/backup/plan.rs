@@ -129,7 +129,7 @@ fn is_named(key: &str, name: &str) -> bool {
 
 impl Plan {
     pub(super) fn make(kubectl: &Kubectl, directory: &Directory, request: &Request<'_>) -> Result<Self> {
-        let prefix = kubectl.namespace.as_ref().map(|namespace| format!("{namespace}/")).unwrap_or_default();
+        let prefix = kubectl.namespace.as_ref().map_or_default(|namespace| format!("{namespace}/"));
         let all = || directory.index.nodes.iter().filter(|(key, _)| key.starts_with(&prefix));
         let known = || directory.index.nodes.keys().cloned().collect::<Vec<_>>().join(", ");
         ensure!(all().count() > 0, "the backup has no validators or miners in this namespace: it has [{}]", known());

@@ -159,7 +159,7 @@ pub(crate) fn default_sidecar_image(kubectl: &Kubectl) -> Result<Option<String>>
 
 fn add_sidecar(target: &Target, pod: &mut PodSpec) -> Result<()> {
     let network: Option<Network> = target.kubectl.find(&network_resource(target.workload.network()))?;
-    let of_network = network.map(|network| network.spec.sidecar).unwrap_or_default();
+    let of_network = network.map_or_default(|network| network.spec.sidecar);
     let variables = operator_variables(&target.kubectl)?;
     let of_operator = |name: &str| variables.get(name).map(String::as_str);
     let own = target.workload.spec["sidecar"]["image"].as_str();

@@ -97,7 +97,7 @@ pub(crate) fn run(kubectl: &Kubectl, args: &Args) -> Result<ExitCode> {
     let answer = Answer {
         operator_outage: operator::outage(&kubectl),
         fix: problem.as_ref().map(|problem| fix::command(&kubectl, &workload, &evidence, problem)),
-        log: problem.as_ref().map(|problem| evidence.log(&limited, &workload, problem, now)).unwrap_or_default(),
+        log: problem.as_ref().map_or_default(|problem| evidence.log(&limited, &workload, problem, now)),
         summary: Summary { health, problem, ..Summary::of(&workload, now) },
         other_problems: problems,
         deadline: deadline(&workload),
@@ -142,7 +142,7 @@ fn text(workload: &Workload, answer: &Answer, now: Timestamp) -> Result<String> 
             },
             figures(workload, &answer.summary),
         ),
-        ("Requests", answer.requests.as_ref().map(Requests::lines).unwrap_or_default()),
+        ("Requests", answer.requests.as_ref().map_or_default(Requests::lines)),
         ("Last submissions", submissions(&answer.submissions, now)),
         ("Last chain error", newest_error.into_iter().collect()),
         ("End of the log", answer.log.clone()),
@@ -213,11 +213,11 @@ fn deadline(workload: &Workload) -> Option<String> {
 fn figures(workload: &Workload, summary: &Summary) -> Vec<String> {
     let mut lines = Vec::new();
     if let Some(alpha) = summary.alpha_per_day {
-        let tao = summary.tao_per_day.map(|tao| format!(", or {tao:.4} TAO")).unwrap_or_default();
+        let tao = summary.tao_per_day.map_or_default(|tao| format!(", or {tao:.4} TAO"));
         lines.push(format!("per day, at the rate of the last epoch: {alpha:.2} alpha{tao}"));
     }
     if let Some(alpha) = summary.alpha_per_day_yesterday {
-        let change = summary.change.map(|change| format!(" ({} since)", output::change(change))).unwrap_or_default();
+        let change = summary.change.map_or_default(|change| format!(" ({} since)", output::change(change)));
         lines.push(format!("yesterday: {alpha:.2} alpha{change}"));
     }
     if let Some(restarts) = summary.restarts.filter(|restarts| *restarts > 0) {

@@ -73,7 +73,7 @@ impl Cluster {
         })?;
         let version = serde_json::from_str::<Value>(&version)?["gitVersion"].as_str().unwrap_or_default().to_owned();
         // Ignore errors: a user who may not list Kubernetes nodes fails the access check later.
-        let kube_nodes = kubectl.get::<List<Node>>(&["nodes"]).map(|list| list.items).unwrap_or_default();
+        let kube_nodes = kubectl.get::<List<Node>>(&["nodes"]).map_or_default(|list| list.items);
         Ok(Self { kubectl, context, kubeconfig, is_without_context: false, version, server, kube_nodes })
     }
 

@@ -143,7 +143,7 @@ pub(super) fn copy_kubeconfig() -> Result<()> {
 pub(super) fn import(archive: &Path) -> Result<()> {
     let k3s = program().context("k3s is not installed")?;
     host::run(host::as_root(k3s).args(["ctr", "--namespace", "k8s.io", "images", "import"]).arg(archive))?;
-    let name = format!("agent/images/mycelium-{:.12x}.tar", Sha256::digest(fs::read(archive)?));
+    let name = format!("agent/images/mycelium-{}.tar", hex::encode(&Sha256::digest(fs::read(archive)?)[..6]));
     install_file(archive, &data_directory().join(name))
 }
 

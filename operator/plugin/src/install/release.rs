@@ -50,7 +50,7 @@ pub(super) fn download(url: &str, to: &Path) -> Result<()> {
 
 pub(super) fn verify(path: &Path, sum: &str) -> Result<()> {
     let content = fs::read(path).with_context(|| format!("cannot read `{}`", path.display()))?;
-    let found = format!("{:x}", Sha256::digest(content));
+    let found = hex::encode(Sha256::digest(content));
     ensure!(
         found == sum,
         "{} has the SHA-256 sum {found} instead of {sum}: download the file again. Nothing was changed",

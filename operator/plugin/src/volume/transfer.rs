@@ -6,6 +6,7 @@ use std::process::Stdio;
 use std::{panic, thread};
 
 use anyhow::{Context as _, Result, ensure};
+use digest_io::IoWrapper;
 use flate2::read::MultiGzDecoder;
 use sha2::{Digest as _, Sha256};
 
@@ -43,10 +44,10 @@ impl Data {
             return Ok(io::copy(&mut MultiGzDecoder::new(archive), &mut io::sink()).is_ok_and(|bytes| bytes > 0));
         }
         let Some(size) = file.metadata()?.len().checked_sub(32) else { return Ok(false) };
-        let (mut digest, mut end) = (Sha256::new(), Vec::new());
+        let (mut digest, mut end) = (IoWrapper(Sha256::new()), Vec::new());
         io::copy(&mut BufReader::new(file.take(size)), &mut digest)?;
         file.read_to_end(&mut end)?;
-        Ok(digest.finalize()[..] == end)
+        Ok(digest.0.finalize()[..] == end)
     }
 }
 

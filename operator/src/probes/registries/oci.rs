@@ -273,7 +273,7 @@ pub(super) fn unreachable(feed: &Feed, cause: &str) -> FeedProblem {
 /// Returns the message of the innermost error. The outer errors only repeat the URL.
 pub(crate) fn root_cause(error: &oci_http::Error) -> String {
     let cause = std::iter::successors(Some(error as &dyn std::error::Error), |error| error.source()).last();
-    cause.map(ToString::to_string).unwrap_or_default()
+    cause.map_or_default(ToString::to_string)
 }
 
 fn refusal(feed: &Feed, tag: Option<&str>, status: u16) -> FeedProblem {

@@ -386,8 +386,7 @@ impl fmt::Debug for FleetCollector {
 
 impl Collector for FleetCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        let Samples { networks, workloads, mechanisms, problems } =
-            self.0.get().map(Fleet::samples).unwrap_or_default();
+        let Samples { networks, workloads, mechanisms, problems } = self.0.get().map_or_default(Fleet::samples);
         encode(&mut encoder, "network", OF_NETWORKS.map(|(name, help, _)| (name, help)), &networks)?;
         encode(&mut encoder, "node", OF_WORKLOADS.map(|(name, help, _)| (name, help)), &workloads)?;
         encode(

@@ -144,7 +144,7 @@ impl Writer {
 
 /// Returns the estimated memory of a command in bytes, capped at the capacity of the queue.
 fn size(command: &keyspace::Command) -> u32 {
-    let encoded = postcard::experimental::serialized_size(command).unwrap_or(ENVELOPE_BYTES);
+    let encoded = postcard::serialized_size(command).unwrap_or(ENVELOPE_BYTES);
     let steps = command.transaction().map_or(1, keyspace::Transaction::steps);
     u32::try_from(encoded + steps * STEP_BYTES).map_or(QUEUE_BYTES, |bytes| bytes.min(QUEUE_BYTES))
 }

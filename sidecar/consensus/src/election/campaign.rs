@@ -138,7 +138,7 @@ impl Campaigner {
         let faults = &self.link.faults();
         let order = Ranking { weights: self.replica.live().state.weights(), faults }.campaign_order(membership);
         // A leader that still answers pings may have restarted. It then campaigns too, and keeps its rank.
-        let leader = Some(sample.vote.leader_id.node_id).filter(|_| sample.vote.committed);
+        let leader = sample.vote.committed.then_some(sample.vote.leader_id.node_id);
         let silent_leader = leader.filter(|id| !pings.has_replied(*id));
         let silent_after = self.timing.silent_after();
         let rank = rank(&order, self.me, |id| Some(id) == silent_leader || pings.is_silent(id, silent_after));

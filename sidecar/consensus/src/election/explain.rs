@@ -76,7 +76,7 @@ impl Standings<'_> {
             hotkey: *hotkey,
             tier: weight.and_then(|weight| weight.tier.clone()),
             band: weight.map_or(0, |weight| weight.band),
-            stake: weight.map(|weight| weight.stake).unwrap_or_default(),
+            stake: weight.map_or_default(|weight| weight.stake),
         }
     }
 

@@ -158,7 +158,7 @@ impl Inner {
     }
 
     pub(super) fn faults(&self) -> FaultTable {
-        self.link().map(|link| link.faults()).unwrap_or_default()
+        self.link().map_or_default(|link| link.faults())
     }
 
     pub(super) fn term(&self) -> u64 {

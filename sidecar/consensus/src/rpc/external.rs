@@ -43,7 +43,7 @@ impl ExternalRequest {
     /// Decodes a request using a bounded amount of memory. Fails if the request has a different wire version.
     pub fn decode(bytes: &[u8]) -> Result<Self, WireError> {
         if bytes.len() > OTHER_BYTES_MAX && bytes[1..3] != SUBMIT_ENVELOPE {
-            return Err(WireError::Decode(postcard::Error::SerdeDeCustom));
+            return Err(WireError::Decode(serde::de::Error::custom("only a write can be this large")));
         }
         with_steps_max(STEPS_MAX, || decode(bytes))
     }

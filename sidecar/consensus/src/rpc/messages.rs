@@ -78,7 +78,7 @@ mod tests {
 
     #[track_caller]
     fn check<T: Serialize + DeserializeOwned + PartialEq + std::fmt::Debug>(value: &T, expected: &str) {
-        let bytes = postcard::to_stdvec(value).unwrap();
+        let bytes = postcard::to_vec(value).unwrap();
         assert_eq!(hex::encode(&bytes), expected);
         assert_eq!(&postcard::from_bytes::<T>(&bytes).unwrap(), value);
     }

@@ -308,11 +308,13 @@ pub enum WireError {
     #[error("message has version `{found}`, expected {VERSION}: run the same release on all members")]
     Version { found: u8 },
     #[error("cannot decode the message")]
-    Decode(#[source] postcard::Error),
+    Decode(#[source] postcard::DeserializerError<postcard::UnexpectedEnd, std::convert::Infallible>),
 }
 
 pub(crate) fn encode<T: Serialize>(message: &T) -> Vec<u8> {
-    postcard::to_extend(message, vec![VERSION]).expect("postcard supports all types of the messages")
+    let mut bytes = vec![VERSION];
+    postcard::to_extend(message, &mut bytes).expect("postcard supports all types of the messages");
+    bytes
 }
 
 pub(crate) fn decode<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, WireError> {

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use rand::Rng as _;
+use rand::RngExt as _;
 use sidecar_store::{Command, Reply};
 use sidecar_util::random;
 use tokio::sync::oneshot;

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
-use postcard::experimental::serialized_size;
+use postcard::serialized_size;
 use sidecar_store::envelope::{Envelope, EnvelopeError};
 use sidecar_store::keyspace::{self, Keyspace, KeyspaceError, LeaseClock};
 use sidecar_store::{Command, FileReader, ReplicatedState, Reply};
@@ -225,7 +225,7 @@ impl Replica {
             Reply::Envelope(Ok(_)) if state.member(&hotkey).is_none() => {
                 replies.remove(&hotkey);
                 if serialized_size(&reply).is_ok_and(|bytes| bytes <= REPLY_BYTES_MAX)
-                    && let Ok(encoded) = postcard::to_stdvec(&reply)
+                    && let Ok(encoded) = postcard::to_vec(&reply)
                 {
                     if replies.len() >= REPLIES_MAX {
                         replies.pop_first();

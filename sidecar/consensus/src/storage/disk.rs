@@ -149,7 +149,7 @@ fn read(path: &Path) -> Result<Option<Identity>, ConsensusError> {
 }
 
 fn encode<T: Serialize>(value: &T) -> Vec<u8> {
-    postcard::to_stdvec(value).expect("postcard supports all types on disk, and a Vec can grow")
+    postcard::to_vec(value).expect("postcard supports all types on disk, and a Vec can grow")
 }
 
 /// A random id. Never 0, because 0 means "none" in messages.

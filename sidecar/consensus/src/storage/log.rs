@@ -195,7 +195,7 @@ impl Log {
     /// Returns the number of flushes since the log was opened, and their total duration.
     pub(crate) fn flushes(&self) -> Flushes {
         let (ended, started) = *self.shared.flushes.lock();
-        ended.with_time(started.map(|start| start.elapsed()).unwrap_or_default())
+        ended.with_time(started.map_or_default(|start| start.elapsed()))
     }
 
     pub(crate) fn simulated_disk(&self) -> Arc<SimulatedDisk> {

@@ -46,8 +46,9 @@ pub(crate) fn deserialize<'de, T: Format, D: Deserializer<'de>>(deserializer: D)
 }
 
 /// Appends an encoded value to `bytes`.
-pub(crate) fn append(value: &impl Format, bytes: Vec<u8>) -> Vec<u8> {
-    postcard::to_extend(&value.to_encoded(), bytes).expect("postcard supports all types here, and a Vec can grow")
+pub(crate) fn append(value: &impl Format, mut bytes: Vec<u8>) -> Vec<u8> {
+    postcard::to_extend(&value.to_encoded(), &mut bytes).expect("postcard supports all types here, and a Vec can grow");
+    bytes
 }
 
 /// Decodes a value, and returns the rest of the bytes.
@@ -345,7 +346,7 @@ mod tests {
     #[test]
     fn membership_without_its_voters_is_refused() {
         let invalid = (vec![BTreeSet::from([300_u64])], BTreeMap::<NodeId, PeerNode>::new());
-        let error = take::<Membership>(&postcard::to_stdvec(&invalid).unwrap()).unwrap_err();
+        let error = take::<Membership>(&postcard::to_vec(&invalid).unwrap()).unwrap_err();
         assert!(error.to_string().contains("300"), "{error}");
     }
 }

@@ -16,7 +16,7 @@ pub(crate) struct Proposal {
 
 impl From<&Command> for Proposal {
     fn from(command: &Command) -> Self {
-        let command = postcard::to_stdvec(command).expect("postcard supports all commands, and a Vec can grow");
+        let command = postcard::to_vec(command).expect("postcard supports all commands, and a Vec can grow");
         // Drop the vector's spare capacity, which can double its memory, because the log accounts only for the length.
         Self { id: 0, command: command.into_boxed_slice().into() }
     }

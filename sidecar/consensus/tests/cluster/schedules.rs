@@ -14,7 +14,7 @@ use futures::{StreamExt as _, stream};
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom as _, SliceRandom as _};
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use sidecar_consensus::fake::{FakeKey, put};
 use sidecar_consensus::{ConsensusManager, RequestError};
 use sidecar_store::access::Observation;

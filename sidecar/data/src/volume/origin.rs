@@ -171,7 +171,7 @@ pub fn notice_wipe(directory: &Directory, exclude: &[String]) -> Option<Origin> 
 /// Records that a migration has added files to the volume at `root`. The takeovers stay on record, because the copy
 /// need not replace what they have lost.
 pub fn record_migration(root: &Path) -> anyhow::Result<()> {
-    let takeovers = identify(root).map(|origin| origin.takeovers).unwrap_or_default();
+    let takeovers = identify(root).map_or_default(|origin| origin.takeovers);
     Origin { takeovers, ..Origin::new(Source::Migration) }.write(root)
 }
 

@@ -4,7 +4,7 @@
 use std::mem::take;
 
 use prost::Message;
-use rand::Rng as _;
+use rand::RngExt as _;
 use sidecar_consensus::ExternalRequest;
 use sidecar_etcd_api::etcdserverpb::{
     CompactionRequest, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse, LeaseGrantRequest,

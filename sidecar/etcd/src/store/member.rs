@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use sidecar_consensus::{
     ConsensusManager, ExternalReply, ExternalRequest, Hold, Replica, RequestError, StateFile, Watchers,
 };

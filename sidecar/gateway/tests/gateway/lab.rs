@@ -1,7 +1,6 @@
 //! Chains, gateways and clients for the tests.
 
 use std::net::SocketAddr;
-use std::path::PathBuf;
 use std::process::Stdio;
 use std::time::Duration;
 
@@ -172,8 +171,7 @@ impl Chain {
     pub(crate) async fn with_balance(tao: &str) -> Self {
         let genesis = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(&genesis, json!({"accounts": [{"account": account(), "balance": tao}]}).to_string()).unwrap();
-        let built = || std::env::current_exe().unwrap().ancestors().nth(2).unwrap().join("mycelium-devchain");
-        let mut process = Command::new(std::env::var_os("MYCELIUM_DEVCHAIN").map_or_else(built, PathBuf::from))
+        let mut process = Command::new(std::env::var_os("MYCELIUM_DEVCHAIN").unwrap())
             .args(["--listen=127.0.0.1:0", "--admin=127.0.0.1:0", "--block-time=3600s", "--stop-on-eof", "--genesis"])
             .arg(genesis.path())
             .stdin(Stdio::piped())

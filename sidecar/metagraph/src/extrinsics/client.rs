@@ -143,7 +143,7 @@ impl ExtrinsicClient {
     async fn send(&self, extrinsic: &[u8]) -> Result<(), ChainError> {
         let rejected = |refusal: Refusal| {
             let name = refusal.name();
-            let remedy = name.as_ref().map(|name| format!("; {}", remedy_of(name))).unwrap_or_default();
+            let remedy = name.as_ref().map_or_default(|name| format!("; {}", remedy_of(name)));
             ChainError::Extrinsic { name, detail: format!("{}{remedy}", refusal.text) }
         };
         self.0.submit(extrinsic).await?.map_err(rejected)

@@ -17,7 +17,7 @@ use futures::StreamExt;
 use futures::stream::BoxStream;
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use sidecar_util::{BlockHash, Coldkey, Endpoint, Hotkey, NetUid, Tao};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};

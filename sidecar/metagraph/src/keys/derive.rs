@@ -3,7 +3,7 @@
 use std::str::FromStr;
 
 use ed25519_dalek::SigningKey;
-use rand::RngCore;
+use rand::Rng;
 use schnorrkel::derive::{ChainCode, Derivation};
 use schnorrkel::{ExpansionMode, SecretKey};
 use sidecar_util::{CryptoType, Hotkey, random};

@@ -211,7 +211,7 @@ fn decrypt_ansible(vault: &[u8], password: &Password) -> Result<Zeroizing<Vec<u8
     pbkdf2_hmac::<Sha256>(&password.0, &salt, ANSIBLE_ROUNDS, keys.as_mut_slice());
     let (cipher_key, rest) = keys.split_at(32);
     let (signing_key, counter) = rest.split_at(32);
-    let mut mac = <Hmac<Sha256> as Mac>::new_from_slice(signing_key).map_err(|_| damaged())?;
+    let mut mac = <Hmac<Sha256> as hmac::KeyInit>::new_from_slice(signing_key).map_err(|_| damaged())?;
     mac.update(&sealed);
     mac.verify_slice(&signature).map_err(|_| KeyError::WrongPassword)?;
     let mut cipher = Ctr128BE::<Aes256>::new_from_slices(cipher_key, counter).map_err(|_| damaged())?;

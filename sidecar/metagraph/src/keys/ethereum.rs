@@ -61,10 +61,8 @@ impl EthereumKey {
 
     /// Signs the Keccak-256 hash of a message. The signature's last byte is the recovery ID (0 or 1), which lets a
     /// verifier recover the public key.
-    #[expect(clippy::missing_panics_doc, reason = "a hash can always be signed")]
     pub fn sign(&self, message: &[u8]) -> [u8; 65] {
-        let signed = self.0.sign_prehash_recoverable(keccak(message).as_bytes());
-        let (signature, recovery) = signed.expect("a hash of 32 bytes can always be signed");
+        let (signature, recovery) = self.0.sign_prehash_recoverable(keccak(message).as_bytes());
         let mut bytes = [recovery.to_byte(); 65];
         bytes[..64].copy_from_slice(&signature.to_bytes());
         bytes
@@ -92,7 +90,7 @@ pub fn address_text(address: &[u8; 20]) -> String {
 }
 
 fn address_of(key: &VerifyingKey) -> [u8; 20] {
-    let point = key.to_encoded_point(false);
+    let point = key.to_sec1_point(false);
     let hash = keccak(&point.as_bytes()[1..]);
     *hash.as_fixed_bytes().last_chunk().expect("a hash has 32 bytes")
 }

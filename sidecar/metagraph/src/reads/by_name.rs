@@ -121,7 +121,7 @@ impl Reads {
                 let event = event.map_err(undecodable(WHAT))?;
                 let pallet = metadata.pallet_by_event_index(event.pallet_index());
                 let variant = pallet.and_then(|pallet| pallet.event_variant_by_index(event.event_index()));
-                let fields = variant.map(|variant| variant.fields.as_slice()).unwrap_or_default();
+                let fields = variant.map_or_default(|variant| variant.fields.as_slice());
                 all.push(Event {
                     index: event.index(),
                     extrinsic: match event.phase() {

@@ -1,10 +1,10 @@
 //! Tests against the development chain, which runs as a separate process.
 //!
-//! `MYCELIUM_DEVCHAIN` is the path of its binary. By default, the tests use the binary that cargo built next to them.
+//! `MYCELIUM_DEVCHAIN` is the path of its binary. `.cargo/config.toml` has the default.
 #![expect(clippy::unwrap_used, clippy::panic, reason = "clippy treats test helpers as production code")]
 
 use std::io::{BufRead, BufReader};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
@@ -122,14 +122,7 @@ impl Drop for Devchain {
 }
 
 fn program() -> PathBuf {
-    std::env::var_os("MYCELIUM_DEVCHAIN").map_or_else(
-        || {
-            // target/debug/deps/this-test -> target/debug/mycelium-devchain
-            let test = std::env::current_exe().unwrap();
-            test.parent().and_then(Path::parent).unwrap().join("mycelium-devchain")
-        },
-        PathBuf::from,
-    )
+    std::env::var_os("MYCELIUM_DEVCHAIN").unwrap().into()
 }
 
 async fn until(querier: &Querier, what: &str, wanted: impl Fn(&ChainView) -> bool) -> Arc<ChainView> {

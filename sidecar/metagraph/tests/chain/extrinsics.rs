@@ -1,8 +1,7 @@
 //! Tests submissions against the development chain, including injected faults and a submitter that is killed after each
 //! step.
 //!
-//! `MYCELIUM_DEVCHAIN` is the path of the chain's binary. By default, the tests use the binary that cargo built next to
-//! them.
+//! `MYCELIUM_DEVCHAIN` is the path of the chain's binary. `.cargo/config.toml` has the default.
 #![expect(clippy::unwrap_used, clippy::panic, reason = "clippy treats test helpers as production code")]
 
 mod gateway;

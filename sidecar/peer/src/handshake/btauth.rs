@@ -112,7 +112,7 @@ impl NonceClock {
     /// Returns the next nonce: `now`, or one nanosecond after the previous nonce if that is later.
     pub fn next(&self, now: UnixTime) -> UnixTime {
         let following = |last: u64| now.nanos().max(last.saturating_add(1));
-        let last = self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |last| Some(following(last)));
+        let last = self.0.try_update(Ordering::Relaxed, Ordering::Relaxed, |last| Some(following(last)));
         UnixTime::from_nanos(following(last.unwrap_or_else(|last| last)))
     }
 }

@@ -23,7 +23,7 @@ use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use rand::{CryptoRng, RngCore};
+use rand::CryptoRng;
 use rsa::pkcs8::{DecodePrivateKey, DecodePublicKey, EncodePrivateKey, EncodePublicKey, LineEnding};
 use rsa::sha2::Sha256 as OaepHash;
 use rsa::traits::PublicKeyParts;
@@ -175,7 +175,7 @@ pub fn wrap(public_key_pem: &str, key: &[u8], random: &mut impl CryptoRng) -> Re
         return Err(wrong("is an RSA key of less than 2048 bits: the receiver must use a longer key"));
     }
     let wrapped = public
-        .oaep_encrypt_with_rng::<OaepHash, _>(&mut Random(random), key)
+        .oaep_encrypt_with_rng::<OaepHash, _>(random, key)
         .map_err(|_| wrong("cannot encrypt a symmetric key: request the public key again"))?;
     Ok(ExchangeBody { encrypted_symmetric_key: STANDARD.encode(wrapped) })
 }
@@ -208,7 +208,7 @@ impl KeyExchange {
     /// # Errors
     /// No primes were found. This does not happen with a working random number generator.
     pub fn generate(random: &mut impl CryptoRng) -> Result<Self, rsa::Error> {
-        let private = rsa::PrivateKey::new(&mut Random(random), RSA_BITS)?;
+        let private = rsa::PrivateKey::new(random, RSA_BITS)?;
         let pem = private.as_public_key().to_public_key_pem(LineEnding::LF).map_err(|_| rsa::Error::Internal)?;
         Ok(Self { private, pem })
     }
@@ -359,28 +359,6 @@ impl HeldKeys {
         self.total = self.keys.values().map(VecDeque::len).sum();
     }
 }
-
-/// Adapts this workspace's version of `rand` to the newer traits that `rsa` needs.
-struct Random<'a, R>(&'a mut R);
-
-impl<R: RngCore> rsa::rand_core::TryRng for Random<'_, R> {
-    type Error = std::convert::Infallible;
-
-    fn try_next_u32(&mut self) -> Result<u32, Self::Error> {
-        Ok(self.0.next_u32())
-    }
-
-    fn try_next_u64(&mut self) -> Result<u64, Self::Error> {
-        Ok(self.0.next_u64())
-    }
-
-    fn try_fill_bytes(&mut self, bytes: &mut [u8]) -> Result<(), Self::Error> {
-        self.0.fill_bytes(bytes);
-        Ok(())
-    }
-}
-
-impl<R: RngCore + CryptoRng> rsa::rand_core::TryCryptoRng for Random<'_, R> {}
 
 #[cfg(test)]
 pub(crate) mod tests {

@@ -16,7 +16,7 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::time::Duration;
 
-use rand::RngCore;
+use rand::Rng;
 use sha2::{Digest, Sha256};
 use sidecar_util::Hotkey;
 
@@ -45,7 +45,7 @@ pub const NONCE_BYTES_MAX: usize = 128;
 const SUFFIX_LEN: usize = 10;
 
 /// Creates a nonce in Fiber's format: nanoseconds, an underscore, and ten letters or digits.
-pub fn fiber_nonce(now: UnixTime, random: &mut impl RngCore) -> String {
+pub fn fiber_nonce(now: UnixTime, random: &mut impl Rng) -> String {
     const ALPHABET: &[u8; 62] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789";
     let mut nonce = format!("{}_", now.nanos());
     while nonce.len() < now.nanos().to_string().len() + 1 + SUFFIX_LEN {

@@ -76,7 +76,7 @@ impl PeerRecord {
             VERSION.to_owned(),
             format!("hotkey: {}", self.hotkey),
             format!("netuid: {}", self.netuid),
-            format!("genesis_hash: {}", self.genesis_hash.map(|hash| hash.to_string()).unwrap_or_default()),
+            format!("genesis_hash: {}", self.genesis_hash.map_or_default(|hash| hash.to_string())),
             format!("kind: {kind}"),
             format!("version: {}", self.version),
             format!("schemes: {}", self.schemes.join(" ")),

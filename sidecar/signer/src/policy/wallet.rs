@@ -87,7 +87,7 @@ impl Policy {
             }
             if is_contract_call(*name) != contract.is_some() {
                 let expected = "is required for `Contracts.call`, and only allowed there: give the contract's address";
-                let value = contract.map(|contract| contract.to_string()).unwrap_or_default();
+                let value = contract.map_or_default(|contract| contract.to_string());
                 return Err(ValueError::new(&format!("other_calls[{i}].contract"), value, expected));
             }
         }

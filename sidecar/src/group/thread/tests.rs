@@ -139,8 +139,7 @@ impl Devchain {
         let neurons = json!([{"hotkey": hotkey, "coldkey": "//Ferdie", "stake": "5000"}]);
         std::fs::write(&genesis, json!({"subnets": [{"netuid": 1, "neurons": neurons}]}).to_string()).unwrap();
 
-        let beside_deps = || std::env::current_exe().unwrap().with_file_name("../mycelium-devchain").into();
-        let mut command = Command::new(std::env::var_os("MYCELIUM_DEVCHAIN").unwrap_or_else(beside_deps));
+        let mut command = Command::new(std::env::var_os("MYCELIUM_DEVCHAIN").unwrap());
         command.args([&format!("--listen={address}"), "--admin=127.0.0.1:0", "--block-time=250ms"]);
         let process = command.arg("--genesis").arg(genesis).stdout(Stdio::null()).spawn().unwrap();
         Self { process, address, _port: port }

@@ -118,7 +118,7 @@ fn size_of_a_read_is_known_before() {
 fn message_with_thousands_of_nested_transactions_is_invalid() {
     let nested = |depth| {
         let wrap = |inner, _| Transaction { success: vec![Operation::Transaction(inner)], ..Transaction::default() };
-        postcard::to_stdvec(&(0..depth).fold(Transaction::default(), wrap)).unwrap()
+        postcard::to_vec(&(0..depth).fold(Transaction::default(), wrap)).unwrap()
     };
     let is_valid = |bytes: &[u8]| postcard::from_bytes::<Transaction>(bytes).is_ok();
     assert!(is_valid(&nested(50)) && !is_valid(&nested(100)));
@@ -332,7 +332,7 @@ fn formats_are_pinned() {
         (Command::RevokeLease { id: 300 }, "03d804"),
     ];
     for (command, expected) in commands {
-        let bytes = postcard::to_stdvec(&command).unwrap();
+        let bytes = postcard::to_vec(&command).unwrap();
         assert_eq!(hex::encode(&bytes), expected, "{command:?}");
         assert_eq!(postcard::from_bytes(&bytes), Ok(command.clone()));
         let _ = keyspace.apply(command);

@@ -105,7 +105,7 @@ impl Writers {
     }
 
     pub(super) fn usage(&self, name: &str) -> Usage {
-        self.get(self.find(name)).map(|(_, usage)| *usage).unwrap_or_default()
+        self.get(self.find(name)).map_or_default(|(_, usage)| *usage)
     }
 
     pub(super) fn name(&self, writer: Writer) -> Option<Arc<str>> {

@@ -381,7 +381,7 @@ proptest! {
 
     #[test]
     fn commands_survive_the_log_and_other_bytes_never_cause_a_panic(command in commands(), bytes in vec(any::<u8>(), 0..99)) {
-        prop_assert_eq!(postcard::from_bytes(&postcard::to_stdvec(&command).unwrap()), Ok(command));
+        prop_assert_eq!(postcard::from_bytes(&postcard::to_vec(&command).unwrap()), Ok(command));
         let _ = postcard::from_bytes::<Command>(&bytes);
         let mut restore = Restore::default();
         restore.add(&[&b"\0MYCK\0\x01\x02\x01\0\0"[..], &[0; 32]].concat()).unwrap();

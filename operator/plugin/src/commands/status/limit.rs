@@ -43,8 +43,7 @@ pub(super) fn report(kubectl: &Kubectl, workloads: &[Workload]) -> Option<String
         // Pods that ended at a reboot remain listed, with addresses that other pods may now have.
         in_time()
             .get::<List<Value>>(&["pods", "--all-namespaces", &selector, "--field-selector=status.phase=Running"])
-            .map(|list| list.items)
-            .unwrap_or_default()
+            .map_or_default(|list| list.items)
     };
     let mut metrics = Vec::new();
     for pod in pods(",app.kubernetes.io/component=gateway") {

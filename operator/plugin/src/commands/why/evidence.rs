@@ -52,7 +52,7 @@ impl Evidence {
         if evidence.sidecar.is_some() {
             let list: Option<SubmissionsBody> =
                 evidence.keep("submissions", workload.ask_sidecar(kubectl, &["submissions"]));
-            evidence.submissions = list.map(|list| list.submissions).unwrap_or_default();
+            evidence.submissions = list.map_or_default(|list| list.submissions);
         }
         evidence
     }

@@ -23,8 +23,7 @@ pub(super) fn causes(workload: &Workload, now: Timestamp) -> Vec<String> {
         return Vec::new();
     };
     let ago = |time: Timestamp| output::duration(output::seconds_since(time, now));
-    let image =
-        |entry: &RevisionStatus| entry.images.first().map(|image| output::short_image(image)).unwrap_or_default();
+    let image = |entry: &RevisionStatus| entry.images.first().map_or_default(|image| output::short_image(image));
     let near = low.since.0 - NEAR;
     let mut causes = Vec::new();
 

@@ -171,7 +171,7 @@ impl Watch {
         };
         self.failed_reads = 0;
 
-        let status = workload.map(|workload| workload.status.clone()).unwrap_or_default();
+        let status = workload.map_or_default(|workload| workload.status.clone());
         let Some(reason) = excuse(baseline, &now, &status) else { return true };
         self.keep_waiting(reason);
         false

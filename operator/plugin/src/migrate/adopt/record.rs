@@ -125,7 +125,7 @@ pub(super) fn root() -> Result<PathBuf> {
 /// Returns a migration's directory. Its name ends with a hash, because different migration names can be shortened to
 /// the same text.
 pub(super) fn directory(name: &str) -> Result<PathBuf> {
-    Ok(root()?.join(format!("{}-{:.8x}", slug(name, 40), Sha256::digest(name))))
+    Ok(root()?.join(format!("{}-{}", slug(name, 40), hex::encode(&Sha256::digest(name)[..4]))))
 }
 
 /// Opens a file in a migration's directory for reading and appending, and creates it if necessary.

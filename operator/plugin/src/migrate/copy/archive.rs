@@ -272,7 +272,7 @@ impl<W: Write> Packer<W> {
         let Some(archive) = &mut self.archive else { return Ok(None) };
         let mut content = Hashing::new(self.rules.progress.wrap_read(start.chain(&mut rest)));
         archive.append_data(&mut header, plain(self.to.join(path)), &mut content)?;
-        let sha256 = content.finish();
+        let sha256 = hex::encode(content.finalize());
         ensure!(rest.limit() == 0, "`{}` is truncated: repeat the copy", output::line(&path.to_string_lossy()));
         Ok(Some(Item::File { bytes, modified: header.mtime()?, sha256 }))
     }

@@ -73,7 +73,7 @@ fn convert_init(service: &mut Service, has_hook: bool) {
 
 /// Returns whether a shell is process 1. The hook's init process only starts if Python is.
 fn starts_with_shell(service: &Service) -> bool {
-    let command = service.words().next().map(Text::reveal).unwrap_or_default();
+    let command = service.words().next().map_or_default(Text::reveal);
     matches!(command.rsplit('/').next(), Some("sh" | "bash"))
 }
 

@@ -31,9 +31,8 @@ fn is_true(text: &str) -> bool {
 
 impl Watchtower {
     pub(super) fn of(service: &Service) -> Self {
-        let variable = |name: &str| {
-            service.environment.get(&format!("WATCHTOWER_{name}")).map(|one| one.text.reveal()).unwrap_or_default()
-        };
+        let variable =
+            |name: &str| service.environment.get(&format!("WATCHTOWER_{name}")).map_or_default(|one| one.text.reveal());
         let mut found = Self {
             interval: variable("POLL_INTERVAL"),
             scope: variable("SCOPE"),

@@ -40,25 +40,27 @@ impl<'a> Reader<'a> {
             return Err(place.too_deep());
         }
         let (value, anchor, tag) = match event {
-            Event::Scalar(text, style, anchor, tag) => {
+            Event::Scalar { value: text, style, anchor_id, tag, .. } => {
                 let value = match (style, &*text) {
-                    (ScalarStyle::Plain, "" | "~" | "null" | "Null" | "NULL") => Value::Null,
-                    (ScalarStyle::Plain, "True" | "TRUE" | "False" | "FALSE") => Value::Scalar(text.to_lowercase()),
-                    (ScalarStyle::Plain, _) if tag.is_none() && text.starts_with(starts_number) => {
+                    (ScalarStyle::Plain { .. }, "" | "~" | "null" | "Null" | "NULL") => Value::Null,
+                    (ScalarStyle::Plain { .. }, "True" | "TRUE" | "False" | "FALSE") => {
+                        Value::Scalar(text.to_lowercase())
+                    }
+                    (ScalarStyle::Plain { .. }, _) if tag.is_none() && text.starts_with(starts_number) => {
                         Value::Numeric(text.into())
                     }
                     _ => Value::Scalar(text.into()),
                 };
-                (value, anchor, tag)
+                (value, anchor_id, tag)
             }
-            Event::SequenceStart(_, anchor, tag) => {
+            Event::SequenceStart { anchor_id, tag, .. } => {
                 let items = std::iter::from_fn(|| self.node(depth + 1).transpose());
-                (Value::List(items.collect::<Result<_>>()?), anchor, tag)
+                (Value::List(items.collect::<Result<_>>()?), anchor_id, tag)
             }
-            Event::MappingStart(_, anchor, tag) => (self.mapping(depth + 1)?, anchor, tag),
-            Event::Alias(anchor) => {
+            Event::MappingStart { anchor_id, tag, .. } => (self.mapping(depth + 1)?, anchor_id, tag),
+            Event::Alias { anchor_id, .. } => {
                 let node =
-                    self.anchors.get(&anchor).ok_or_else(|| place.error("an alias contains itself: remove it"))?;
+                    self.anchors.get(&anchor_id).ok_or_else(|| place.error("an alias contains itself: remove it"))?;
                 charge(node, depth, &mut self.size, &place)?;
                 (node.value.clone(), 0, None)
             }
@@ -84,11 +86,11 @@ impl<'a> Reader<'a> {
             })?;
             self.place.line = span.start.line();
             match event {
-                Event::StreamStart
-                | Event::DocumentStart(..)
-                | Event::DocumentEnd
-                | Event::Comment(..)
-                | Event::Anchor(..) => {}
+                Event::StreamStart { .. }
+                | Event::DocumentStart { .. }
+                | Event::DocumentEnd { .. }
+                | Event::Comment { .. }
+                | Event::Anchor { .. } => {}
                 event => return Ok(Some(event)),
             }
         }

@@ -21,7 +21,7 @@ pub(super) fn read(record: &Value) -> Holds {
 
 impl World {
     pub(super) fn record(&self) -> Holds {
-        self.server.get(RECORD).as_ref().map(read).unwrap_or_default()
+        self.server.get(RECORD).as_ref().map_or_default(read)
     }
 
     /// Changes the record as the plugin does.

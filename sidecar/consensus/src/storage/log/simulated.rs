@@ -19,7 +19,7 @@ impl SimulatedDisk {
 
     /// Lets a millisecond pass.
     pub(crate) fn tick(&self) {
-        let _ = self.left_ms.fetch_update(SeqCst, SeqCst, |left| left.checked_sub(1));
+        let _ = self.left_ms.try_update(SeqCst, SeqCst, |left| left.checked_sub(1));
     }
 
     pub(super) fn waits_for_clock(&self) -> bool {

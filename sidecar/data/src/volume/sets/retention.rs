@@ -199,7 +199,7 @@ fn room(free: u64, total: u64) -> u64 {
 
 fn summarize(sets: impl Iterator<Item = (String, Tree)>) -> Vec<SetSummary> {
     let summary = |(name, set): (String, Tree)| {
-        let skipped = Description::read(&set).map(|found| found.scope.skipped).unwrap_or_default();
+        let skipped = Description::read(&set).map_or_default(|found| found.scope.skipped);
         SetSummary { name, revision: revision(&set), time_ms: time(&set).as_millisecond(), bytes: size(&set), skipped }
     };
     let mut summaries: Vec<_> = sets.map(summary).collect();

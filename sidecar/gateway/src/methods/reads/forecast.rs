@@ -76,7 +76,7 @@ impl Forecast {
 
     /// Returns the keys that the client may read after `key`, most likely first.
     pub(super) fn after(&self, address: IpAddr, key: &str) -> Vec<String> {
-        let mut keys = netuid_of(key).map(subnet_keys).unwrap_or_default();
+        let mut keys = netuid_of(key).map_or_default(subnet_keys);
         keys.extend(self.0.get(&address).into_iter().flat_map(|(_, keys)| keys).cloned());
         keys
     }

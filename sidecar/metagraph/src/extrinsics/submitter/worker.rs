@@ -954,7 +954,7 @@ impl Worker {
 }
 
 fn with_cause(error: &JournalError) -> String {
-    let source = std::error::Error::source(error).map(|source| format!(" ({source})")).unwrap_or_default();
+    let source = std::error::Error::source(error).map_or_default(|source| format!(" ({source})"));
     format!("{error}{source}")
 }
 

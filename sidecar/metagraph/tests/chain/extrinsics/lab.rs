@@ -2,7 +2,7 @@
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -353,13 +353,7 @@ fn block_number(endpoint: &str, head: &str) -> u64 {
 }
 
 fn program() -> PathBuf {
-    std::env::var_os("MYCELIUM_DEVCHAIN").map_or_else(
-        || {
-            let test = std::env::current_exe().unwrap();
-            test.parent().and_then(Path::parent).unwrap().join("mycelium-devchain")
-        },
-        PathBuf::from,
-    )
+    std::env::var_os("MYCELIUM_DEVCHAIN").unwrap().into()
 }
 
 pub(crate) fn set_weights(uids: &[u16], values: &[u16]) -> Request {

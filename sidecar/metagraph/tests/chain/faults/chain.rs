@@ -2,7 +2,7 @@
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
@@ -163,14 +163,7 @@ impl Drop for Chain {
 }
 
 fn program() -> PathBuf {
-    std::env::var_os("MYCELIUM_DEVCHAIN").map_or_else(
-        || {
-            // target/debug/deps/this-test -> target/debug/mycelium-devchain
-            let test = std::env::current_exe().unwrap();
-            test.parent().and_then(Path::parent).unwrap().join("mycelium-devchain")
-        },
-        PathBuf::from,
-    )
+    std::env::var_os("MYCELIUM_DEVCHAIN").unwrap().into()
 }
 
 fn http(address: &str, method: &str, path: &str, body: &str) -> String {

@@ -113,7 +113,7 @@ impl App {
             known.extend(other.definition()["pm_exec_path"].as_str().map(PathBuf::from));
         }
 
-        let own_code = self.clone_directory().map(|clone| home::references(&clone)).unwrap_or_default();
+        let own_code = self.clone_directory().map_or_default(|clone| home::references(&clone));
         let other_code = other_clones.iter().map(|clone| home::references(clone) + "\n").collect();
         home::Search { home, known, own_code, other_code, started }.run()
     }

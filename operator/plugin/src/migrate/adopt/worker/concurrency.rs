@@ -13,7 +13,7 @@ use anyhow::{Result, ensure};
 use crds::v1alpha1::hold::{Hold, HoldReason, Holds};
 use jiff::Timestamp;
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use self::world::{Pod, Process, Shared, World};
 use super::{Host, Worker, revert};

@@ -6,7 +6,7 @@ use std::sync::{Condvar, Mutex, MutexGuard};
 
 use anyhow::{Result, bail, ensure};
 use crds::v1alpha1::hold::{Hold, HoldReason};
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::rngs::StdRng;
 
 use crate::cluster::control::{Control, Pods, Record, Seen};
