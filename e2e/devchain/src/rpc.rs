@@ -37,7 +37,7 @@ const MAX_CONNECTIONS: u32 = 10_000;
 /// Maximum number of subscriptions per socket.
 const MAX_SUBSCRIPTIONS: u32 = 1024;
 
-/// Maximum number of messages that wait for a slow client, per socket.
+/// Maximum number of messages that wait for a slow client, and of open calls, per socket.
 const MAX_WAITING_MESSAGES: u32 = 64;
 
 /// Error code of `state_*` and `chain_*` methods, Substrate's `Client error`.

@@ -34,7 +34,7 @@ use crate::origin::Close;
 use crate::weak_map::WeakMap;
 use crate::{Config, error};
 use limits::Limits;
-use socket::{BUFFER_BYTES, Client, Socket};
+use socket::{BUFFER_BYTES, CALLS_MAX, Client, Socket};
 pub use tls::Key;
 
 /// Maximum number of client sockets in total.
@@ -54,8 +54,9 @@ const BATCH_CALLS_MAX: u32 = 256;
 
 /// Maximum number of subscriptions per socket.
 const SUBSCRIPTIONS_MAX: u32 = 128;
-/// Maximum number of buffered outgoing messages per socket.
-const MESSAGES_MAX: u32 = 16;
+/// Maximum number of buffered outgoing messages per socket. jsonrpsee also stops reading a socket that has this many
+/// open calls, so the gateway's own limit must come first.
+const MESSAGES_MAX: u32 = CALLS_MAX + 1;
 
 /// Delay after `accept` fails, which usually means that the process has run out of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_secs(1);

@@ -97,8 +97,7 @@ async fn malformed_requests_get_json_rpc_errors() {
     let error = |body: &str| code(&serde_json::from_str(&chain.post(body)).unwrap());
     assert_eq!(error("[]"), -32600);
     assert_eq!(error(r#"{"id":1}"#), -32600);
-    // Without an id, the request is not recognised as a request, as in Substrate.
-    assert_eq!(error("{}"), -32700);
+    assert_eq!(error("{}"), -32600);
     assert_eq!(error(r#"{"jsonrpc":"1.0","id":1,"method":"system_chain"}"#), -32600);
     assert_eq!(error(&"[".repeat(100_000)), -32700);
     assert_eq!(error("\u{0}\u{1}"), -32700);

@@ -20,7 +20,7 @@ use super::tls::Stream;
 use crate::origin::{Close, Hangup, Origin, TRY_AGAIN_LATER};
 
 /// Maximum number of open calls per address. Asynchronous SDKs send a call for each of 256 neurons at once.
-const CALLS_MAX: usize = 1024;
+pub(super) const CALLS_MAX: u32 = 1024;
 
 /// Maximum number of concurrent JSON-RPC batches per address. Each batch collects its whole response in memory.
 const BATCHES_MAX: usize = 4;
@@ -51,7 +51,11 @@ pub(super) struct Client {
 
 impl Default for Client {
     fn default() -> Self {
-        Self { calls: Semaphore::new(CALLS_MAX), batches: Semaphore::new(BATCHES_MAX), unread: AtomicUsize::new(0) }
+        Self {
+            calls: Semaphore::new(CALLS_MAX as usize),
+            batches: Semaphore::new(BATCHES_MAX),
+            unread: AtomicUsize::new(0),
+        }
     }
 }
 
