@@ -199,6 +199,20 @@ def test_quiet_watch_survives_compactions_and_a_restart(tmp_path: Path) -> None:
         assert next(jobs).revision == revision
 
 
+@pytest.mark.slow
+def test_watch_that_falls_behind_inside_a_response_reports_the_compaction(tmp_path: Path) -> None:
+    with ValidatorStore(tmp_path) as server:
+        store = Store(server.address, timeout=DEADLINE_S)
+        wait_for_store(store)
+        changes = store.watch("large")
+        # The client's window fills in the middle of a response, and the store then drops the rest of that response.
+        for _ in range(100):
+            store.put("large", os.urandom(1_000_000))
+        with pytest.raises(StoreError) as raised:
+            list(changes)
+        assert raised.value.kind == "compacted"
+
+
 def test_watches_notice_that_a_store_has_lost_its_keys(tmp_path: Path) -> None:
     with store_in_memory(tmp_path) as server:
         store = Store(server.address)

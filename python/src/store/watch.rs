@@ -11,7 +11,7 @@ use sidecar_etcd_api::mvccpb::Event;
 use sidecar_etcd_api::mvccpb::event::EventType;
 use tokio::sync::oneshot;
 use tokio::time::sleep;
-use tonic::{Status, Streaming};
+use tonic::{Code, Status, Streaming};
 
 use super::connection::{Connection, PAUSE, StoreFailure, is_lost};
 use super::refusal::Refusal;
@@ -73,7 +73,8 @@ impl Watch {
                     }
                 }
                 Ok(None) => self.stream = None,
-                Err(status) if is_lost(&status) => self.stream = None,
+                // `Internal` is a response that was cut off, because the store has compacted its remaining events.
+                Err(status) if is_lost(&status) || status.code() == Code::Internal => self.stream = None,
                 Err(status) => return Err(self.connection.failure(&status)),
             }
         }

@@ -170,7 +170,8 @@ async fn watches_that_do_not_read_need_little_memory_and_stop_no_write() {
     }
     store.assert_growth_below(before, 110);
     let end = watches[1].message().await.map(drop).unwrap_err();
-    assert!(end.message().contains("reads too slowly"), "{end:?}");
+    // The stream ends inside a response. Clients of gRPC report that instead of the status.
+    assert!(end.code() == Code::Internal && end.message().contains("Unexpected EOF"), "{end:?}");
 }
 
 #[tokio::test]
