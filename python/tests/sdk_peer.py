@@ -24,6 +24,7 @@ def sdk_accepts(sender: KeypairLike) -> None:
 
     def verify(body: bytes) -> str:
         own = {"self_hotkey_ss58": RECEIVER.ss58_address, "nonce_store": nonces}
+        own["expected_crypto_type"] = sender.crypto_type
         try:
             return str(http_auth.verify(headers, body, method=METHOD, path=TARGET, **own).hotkey_ss58)
         except http_auth.AuthError as error:

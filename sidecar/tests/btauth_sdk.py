@@ -270,6 +270,7 @@ def sign(sender: Any, **options: Any) -> dict[str, str]:
 def verify(headers: dict[str, str], **options: Any) -> str:
     """Verifies a request to //Alice with the SDK. Returns the sender, or the name of the error."""
     defaults = {"method": "POST", "path": TARGET, "body": BODY, "self_hotkey_ss58": ALICE.ss58_address}
+    defaults["expected_crypto_type"] = BOB.crypto_type
     try:
         return http_auth.verify(headers, **(defaults | options)).hotkey_ss58
     except http_auth.AuthError as error:

@@ -65,7 +65,14 @@ class Handler(BaseHTTPRequestHandler):
         body = self.rfile.read(int(self.headers.get("content-length", "0")))
         hotkey = self.server.wallet.hotkey.ss58_address
         try:
-            caller = bt.http_auth.verify(dict(self.headers), body, method="POST", path=PATH, self_hotkey_ss58=hotkey)
+            caller = bt.http_auth.verify(
+                dict(self.headers),
+                body,
+                method="POST",
+                path=PATH,
+                self_hotkey_ss58=hotkey,
+                expected_crypto_type=bt.CRYPTO_SR25519,
+            )
         except bt.http_auth.AuthError as error:
             self.send_error(HTTPStatus.UNAUTHORIZED, explain=str(error))
             return

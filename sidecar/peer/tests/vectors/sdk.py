@@ -22,6 +22,7 @@ def refusal(vector: dict, body: bytes, store: http_auth.NonceStore) -> type | No
             method=vector["method"],
             path=vector["target"],
             self_hotkey_ss58=headers["X-Bittensor-Receiver"],
+            expected_crypto_type=0 if headers.get("X-Bittensor-Crypto") == "ed25519" else 1,
             nonce_store=store,
             now_ns=int(headers["X-Bittensor-Nonce"]),
         )
