@@ -63,9 +63,13 @@ fn switch(args: &SwitchArgs) -> anyhow::Result<String> {
     let unfinished =
         || format!("cannot move the files in `{}`: check their owner and the free space", directory.root.display());
     let sets = Sets { root: directory.root.clone() };
-    directory.finish().with_context(unfinished)?;
+    let is_plain_start = args.to.is_none() && args.clean.is_none();
+    // Leftovers that cannot be removed must not keep a validator with complete files from starting.
+    if !is_plain_start || directory.is_unfinished() {
+        directory.finish().with_context(unfinished)?;
+    }
     origin::notice_wipe(&directory, &args.volume.settings.exclude);
-    if args.to.is_none() && args.clean.is_none() {
+    if is_plain_start {
         return Ok(String::new());
     }
     let mut results = Vec::new();

@@ -70,7 +70,7 @@ fn a_pinned_sidecar_of_a_supported_release_stays() {
     let mut run = running_pinned();
     for version in ["0.2.0", "0.3.0", "0.10.0"] {
         assert_eq!(run.report_version(version), None);
-        assert_eq!(sidecar_images(&run.next_pod().unwrap()), [OLD]);
+        assert_eq!(sidecar_images(&run.next_pod().unwrap()), [OLD, OLD]);
     }
 }
 
@@ -79,5 +79,5 @@ fn a_late_answer_of_the_old_sidecar_does_not_condemn_its_successor() {
     let mut run = running_pinned();
     run.report_version("0.1.0");
     assert_eq!(run.report_version("0.4.0"), None);
-    assert_eq!(sidecar_images(&run.next_pod().unwrap()), [OLD]);
+    assert_eq!(sidecar_images(&run.next_pod().unwrap()), [OLD, OLD]);
 }

@@ -373,3 +373,10 @@ fn plain_start_adds_no_file_and_notices_a_wipe() {
     fs::remove_file(volume.path("scores")).unwrap();
     assert_ne!(start(), first);
 }
+
+#[test]
+fn plain_start_does_not_depend_on_removing_leftovers() {
+    let volume = Volume::with(&[("scores", "old"), (".mycelium-state/partial/scores", "half")]);
+    assert_eq!(volume.switch(None, "", None), "");
+    assert!(volume.path(".mycelium-state/partial/scores").exists());
+}
