@@ -537,7 +537,7 @@ def write_report(path: Path, outcomes: list[Outcome], *, whole: bool) -> None:
     order = [(client.name, client.version) for client in CLIENTS]
     operations = sorted(
         kept + [asdict(outcome) for outcome in outcomes],
-        key=lambda line: order.index((line["client"], line["version"])),
+        key=lambda line: order.index((str(line["client"]), str(line["version"]))),
     )
     totals = {result: sum(line["result"] == result for line in operations) for result in RESULTS}
     text = json.dumps({"totals": totals, "operations": operations}, indent=1)

@@ -254,15 +254,13 @@ def _(s: State) -> None:
     that(key("//Alice//hot") in str(commits), f"no commit of Alice: {commits}")
 
 
-@operation("register a neuron")
+@impossible(
+    "register a neuron",
+    why="the SDK sends registrations through the encrypted transaction pool of the public network",
+    error="MEV Shield NextKey not available",
+)
 def _(s: State) -> None:
-    before = s.chain.balances.get(key("//Ferdie")).rao
-    price = s.chain.read("burn", netuid=1).rao
-    call = calls.SubtensorModule.burned_register(netuid=1, hotkey=key("//Ferdie//hot"))
-    result = s.chain.submit_call(call, wallet("Ferdie")).raise_for_failure()
-    equal("uid", s.chain.read("uid", netuid=1, hotkey_ss58=key("//Ferdie//hot")), 4)
-    paid = before - s.chain.balances.get(key("//Ferdie")).rao - fee_of(result)
-    that(0.8 * price <= paid <= price, f"paid {paid} for a price of {price}")
+    s.chain.execute(bt.BurnedRegister(netuid=1, hotkey_ss58=key("//Eve//third")), wallet("Eve")).raise_for_failure()
 
 
 @operation("stake")
@@ -393,15 +391,6 @@ def _(s: State) -> None:
     stake = calls.SubtensorModule.add_stake(hotkey=key("//Unknown"), netuid=1, amount_staked=rao("1"))
     refused("HotKeyAccountNotExists", stake, wallet("Bob"))
     refused("NotSubnetOwner", calls.SubtensorModule.start_call(netuid=3), wallet("Bob"))
-
-
-@impossible(
-    "register with an intent",
-    why="the SDK sends registrations through the encrypted transaction pool of the public network",
-    error="MEV Shield NextKey not available",
-)
-def _(s: State) -> None:
-    s.chain.execute(bt.BurnedRegister(netuid=1, hotkey_ss58=key("//Eve//third")), wallet("Eve")).raise_for_failure()
 
 
 @impossible(

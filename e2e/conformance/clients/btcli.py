@@ -250,6 +250,8 @@ def _(s: State) -> None:
         "subnet_names": None,
         "subnet_registration_cost": lambda got: tao(got) > 0,
         "subnet_start_schedule": lambda got: got["netuid"] == 1,
+        "subnet_state": lambda got: "started" in json.dumps(got),
+        "subnet_states": lambda got: "started" in json.dumps(got),
         "subnet_tao_flows": None,
         "subnets": lambda got: [subnet["netuid"] for subnet in got] == [0, 1, 2],
         "token_symbols": None,
@@ -420,6 +422,24 @@ def _(s: State) -> None:
 )
 def _(s: State) -> None:
     check_reads(s, {"mev_shield_next_key": lambda got: isinstance(got, str) or that(got, "unexpected null")})
+
+
+@impossible(
+    "gamma, services and weight channels",
+    why="they belong to a newer runtime than this chain has",
+    error="(?i)not found|runtime",
+)
+def _(s: State) -> None:
+    names = [read["name"] for read in reads.list_reads() if "gamma" in read["name"]]
+    names += ["channel_commitment", "commit_burn", "mech_weight_delegate", "services"]
+    names += ["subnet_emission_weights", "tao_usd_price"]
+    given = {"amount_alpha": "1", "amount_tao": "1", "channel": "0", "mechid": "0", "service_hotkey": HOT}
+    check_reads(s, dict.fromkeys(names), **given)
+
+
+@operation("proxy announcements")
+def _(s: State) -> None:
+    check_reads(s, {"proxy_announcements": lambda got: got["announcements"] == []}, delegate=key("//Zoe"))
 
 
 @operation("all `btcli query` commands")

@@ -11,7 +11,7 @@ import { equal, facts, operation, rao, runAll, that, until, upgradeRuntime, url 
 const require = createRequire(join(process.argv[2], 'package.json'));
 const load = (name) => import(pathToFileURL(require.resolve(name)).href);
 const { Binary, createClient, Enum } = await load('polkadot-api');
-const { getPolkadotSigner } = await load('polkadot-api/signer');
+const { getTxCreator } = await load('polkadot-api/tx-creator');
 const { getWsProvider } = await load('polkadot-api/ws');
 const { Keyring } = require('@polkadot/api');
 const { filter, firstValueFrom, take, toArray } = require('rxjs');
@@ -19,7 +19,7 @@ const { filter, firstValueFrom, take, toArray } = require('rxjs');
 const keyring = new Keyring({ type: 'sr25519', ss58Format: 42 });
 const pair = (uri) => keyring.addFromUri(uri);
 const key = (uri) => pair(uri).address;
-const signerOf = (uri) => getPolkadotSigner(pair(uri).publicKey, 'Sr25519', (data) => pair(uri).sign(data));
+const signerOf = (uri) => getTxCreator(pair(uri).publicKey, 'Sr25519', (data) => pair(uri).sign(data));
 const subnetOf = (netuid) => facts.subnets.find((subnet) => subnet.netuid === netuid);
 
 let client;
@@ -27,7 +27,7 @@ let api;
 
 /** Signs and sends an extrinsic, and waits until its block is final. */
 async function send(tx, signer, options) {
-  const { ok, events, dispatchError, block } = await tx.signAndSubmit(signerOf(signer), options);
+  const { ok, events, dispatchError, block } = await tx.createAndSubmit(signerOf(signer), options);
   const names = events.map(({ type, value }) => `${type}.${value.type}`);
   const fee = events.find(({ value }) => value.type === 'TransactionFeePaid')?.value.value.actual_fee;
   return { error: ok ? undefined : dispatchError, names, fee, block };
@@ -43,8 +43,7 @@ const free = async (uri) => (await api.query.System.Account.getValue(key(uri))).
 const transfer = (to, value) => api.tx.Balances.transfer_keep_alive({ dest: Enum('Id', key(to)), value });
 
 operation('connect', async () => {
-  // Node.js has its own WebSocket since version 22.
-  client = createClient(getWsProvider(url, { websocketClass: globalThis.WebSocket ?? require('ws') }));
+  client = createClient(getWsProvider(url));
   api = client.getUnsafeApi();
   const { name, genesisHash, properties } = await client.getChainSpecData();
   equal('chain', [name, properties.tokenSymbol, properties.tokenDecimals, properties.ss58Format], ['Bittensor', 'TAO', 9, 42]);
@@ -118,15 +117,15 @@ operation('blocks and events', async () => {
 operation('transfer', async () => {
   const before = await free('//Ferdie');
   const tx = transfer('//Xerxes', 1_234_567_890n);
-  const estimate = await tx.getEstimatedFees(key('//Ferdie'));
+  const estimate = await tx.getEstimatedFees(signerOf('//Ferdie'));
   const states = [];
   const balances = api.query.System.Account.watchValue(key('//Xerxes'), { at: 'best' });
   const received = firstValueFrom(balances.pipe(filter(({ value }) => value.data.free > 0n)));
   await new Promise((resolve, reject) => {
-    const next = ({ type, found }) => states.push(found === undefined ? type : `${type} ${found}`);
-    tx.signSubmitAndWatch(signerOf('//Ferdie')).subscribe({ next, complete: resolve, error: reject });
+    const next = ({ type }) => states.push(type);
+    tx.createSubmitAndWatch(signerOf('//Ferdie')).subscribe({ next, complete: resolve, error: reject });
   });
-  that(states.includes('txBestBlocksState true') && states.at(-1) === 'finalized', `the states were ${states}`);
+  that(states.includes('inBestBlock') && states.at(-1) === 'finalized', `the states were ${states}`);
   equal('sent', before - (await free('//Ferdie')), 1_234_567_890n + estimate);
   equal('received', (await received).value.data.free, 1_234_567_890n);
 });

@@ -1048,6 +1048,14 @@ pub mod pallet {
     pub type DissolveNetworkScheduleDuration<T: Config> =
         StorageValue<_, BlockNumberFor<T>, ValueQuery, BlockCount<36_000>>;
 
+    /// Dissolved subnets that wait for their removal. The SDK reads it to list subnets, and here it is always empty.
+    #[pallet::storage]
+    pub type DissolveCleanupQueue<T: Config> = StorageValue<_, Vec<NetUid>, ValueQuery>;
+
+    /// The subnet that is being removed, which is always none. Mainnet also stores the progress.
+    #[pallet::storage]
+    pub type CurrentDissolveCleanupStatus<T: Config> = StorageValue<_, NetUid, OptionQuery>;
+
     /// Rate of the moving average of prices.
     #[pallet::storage]
     pub type SubnetMovingAlpha<T: Config> = StorageValue<_, I96F32, ValueQuery, DefaultMovingAlpha>;

@@ -77,7 +77,7 @@ class ChainValue(metaclass=ABCMeta):  # noqa: B024 - the metaclass registers the
         return len(self.value)
 
     def __iter__(self) -> Iterator[Any]:
-        return iter(self.value)
+        return cast("Iterator[Any]", iter(self.value))
 
     def __reversed__(self) -> Iterator[Any]:
         return cast("Iterator[Any]", reversed(self.value))
