@@ -61,10 +61,7 @@ pub(super) fn complete(facts: &Facts<'_>, history: &History, entry: Option<&Entr
     if switch.is_some() || history.clean.is_some() || (history.entries.len() > 1 && facts.copies_files()) {
         files::mount_sets(&mut pod);
     }
-    // Until a pod has worked, there are no scores that a wipe could have removed.
-    if history.working.is_some() || history.clean.is_some() {
-        files::add(facts.workload, &mut pod, switch, history.clean);
-    }
+    files::add(facts.workload, &mut pod, switch, history.clean);
     files::configure(&mut pod, &settings);
     pod
 }

@@ -1,6 +1,7 @@
 //! Selects the files in a directory tree that belong to a scope.
 
 use std::collections::BTreeSet;
+use std::path::PathBuf;
 
 use crate::area::{Area, Tree};
 use crate::class::{Class, database_file};
@@ -105,5 +106,21 @@ impl Selection {
             if entry.metadata.is_dir() || entry.class == Class::Code { Ok(()) } else { Err(None) }
         };
         self.walk(stop_at_data).is_err()
+    }
+
+    /// Returns the local path of the first file of data that is not empty.
+    pub fn first_data_file(&self) -> Result<Option<PathBuf>, ReadError> {
+        let mut first = None;
+        let walked = self.walk(|entry: &Entry| -> Result<(), Option<ReadError>> {
+            if entry.metadata.is_file() && entry.metadata.len() > 0 && entry.class != Class::Code {
+                first = Some(entry.local.clone());
+                return Err(None);
+            }
+            Ok(())
+        });
+        match walked {
+            Err(Some(error)) => Err(error),
+            _ => Ok(first),
+        }
     }
 }

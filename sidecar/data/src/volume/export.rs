@@ -72,7 +72,7 @@ pub fn export(
         format_size(limit.bytes)
     );
 
-    let origin = origin::notice_wipe(directory, exclude);
+    let origin = origin::notice_wipe(&directory.root, exclude);
     let archive = Writer::backup(output, selection.scope(), origin.as_ref())?;
     let mut stream = Stream { archive, passes: 0, deadline: None };
     let Outcome { data_files, data_bytes, removed, busy } = LiveCopy::new(&mut selection, &mut stream).stream()?;

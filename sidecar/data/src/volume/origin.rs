@@ -19,11 +19,11 @@ use rustix::fs::{AtFlags, XattrFlags, fgetxattr, fremovexattr, fsetxattr, unlink
 use serde::{Deserialize, Serialize};
 use sidecar_util::check_version;
 
-use super::directory::Directory;
+use super::description::NEVER_COPIED;
 use super::files::{RECORD_BYTES_MAX, is_directory, read_record, write_record_in};
 use super::live::QUIET;
 use super::now_ms;
-use crate::{Area, INTERNAL, Skipped, Takeover, open};
+use crate::{Area, INTERNAL, Scope, Selection, Skipped, Takeover, Tree, open};
 
 /// Path of the record on a volume and in an archive.
 pub const PATH: &str = ".mycelium-state/origin.json";
@@ -34,6 +34,8 @@ const VERSION: u32 = 1;
 const ATTRIBUTE_BYTES_MAX: usize = 3000;
 /// Maximum number of takeovers on record. Only those since the last backup matter.
 const TAKEOVERS_MAX: usize = 20;
+/// Files that programs delete when they stop.
+const SHORT_LIVED: [&str; 2] = ["*.lock", "*.pid"];
 
 /// Where the data on a volume came from.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -46,9 +48,9 @@ pub struct Origin {
     pub source: Source,
     /// When the data began or was first seen, in milliseconds since 1970.
     pub time_ms: u64,
-    /// Whether `state.path` had data at the last start or backup.
-    #[serde(default)]
-    has_state: bool,
+    /// One file of data that the volume had at the last start or backup, relative to its top directory. The file is in
+    /// `state.path` if that had any data.
+    data_file: Option<String>,
     /// The data that the restored archive lacked.
     pub missing: Vec<Skipped>,
     /// The checkpoints that the data has passed through since, the oldest first. All are listed, so that a second
@@ -78,7 +80,7 @@ impl Origin {
     pub fn new(source: Source) -> Self {
         let id = Some(format!("{:032x}", sidecar_util::random::value::<u128>()));
         let (missing, takeovers) = (Vec::new(), Vec::new());
-        Self { version: VERSION, id, source, time_ms: now_ms(), has_state: false, missing, takeovers }
+        Self { version: VERSION, id, source, time_ms: now_ms(), data_file: None, missing, takeovers }
     }
 
     /// Parses a record from a volume or an archive. Returns `None` if it is damaged, and fails if a newer release has
@@ -150,29 +152,59 @@ pub fn identify(root: &Path) -> Option<Origin> {
     Some(origin)
 }
 
-/// Like [`identify`], but starts a new record if `state.path` has lost all its data. The validator soon writes fresh
-/// scores, which a backup could not otherwise tell from the lost ones.
-pub fn notice_wipe(directory: &Directory, exclude: &[String]) -> Option<Origin> {
-    let stored = identify(&directory.root)?;
-    let has_state = directory.has_data(&[Area::State], exclude);
-    if has_state == stored.has_state {
-        return Some(stored);
-    }
-    if !has_state {
+/// Like [`identify`], but starts a new record if the volume has lost its data. The validator soon writes fresh scores,
+/// which a backup could not otherwise tell from the lost ones.
+pub fn notice_wipe(root: &Path, exclude: &[String]) -> Option<Origin> {
+    let stored = identify(root)?;
+    if is_wiped(root, &stored, exclude) {
         // A running validator may have deleted its only file to write it again.
         std::thread::sleep(QUIET);
+        let fresh = Origin::new(Source::FreshStart);
+        if is_wiped(root, &stored, exclude) && fresh.write(root).is_ok() {
+            return Some(fresh);
+        }
     }
-    // Files that the user has only excluded are not lost.
-    let is_wiped = !has_state && !directory.has_data(&[Area::State], &[]);
-    let origin = if is_wiped { Origin::new(Source::FreshStart) } else { Origin { has_state, ..stored.clone() } };
-    if stored.id.is_some() && origin.write(&directory.root).is_ok() { Some(origin) } else { Some(stored) }
+    remember_data(root, exclude)
+}
+
+/// Like [`identify`], but also records that the present data is what the volume should have.
+pub fn remember_data(root: &Path, exclude: &[String]) -> Option<Origin> {
+    let stored = identify(root)?;
+    let data_file = match find_data(root, &[Area::State], exclude) {
+        Ok(None) => find_data(root, &Area::ALL, exclude),
+        in_state => in_state,
+    };
+    let Ok(data_file) = data_file else { return Some(stored) };
+    let origin = Origin { data_file, ..stored.clone() };
+    if origin != stored && stored.id.is_some() && origin.write(root).is_ok() { Some(origin) } else { Some(stored) }
+}
+
+/// Returns whether the recorded file is gone, and no other data has taken its place.
+fn is_wiped(root: &Path, stored: &Origin, exclude: &[String]) -> bool {
+    let Some(file) = &stored.data_file else { return false };
+    // A file that the user has only excluded is not lost.
+    if root.join(file).exists() {
+        return false;
+    }
+    let areas: &[Area] = if Path::new(file).starts_with(INTERNAL) { &Area::ALL } else { &[Area::State] };
+    matches!(find_data(root, areas, exclude), Ok(None))
+}
+
+/// Returns a file that could hold scores, relative to `root`.
+fn find_data(root: &Path, areas: &[Area], exclude: &[String]) -> anyhow::Result<Option<String>> {
+    let exclude = [exclude, &SHORT_LIVED.map(String::from)].concat();
+    let selection = Selection::new(&Tree::volume(root), Scope::new(areas.into(), &NEVER_COPIED, &exclude))?;
+    let Some(file) = selection.first_data_file()? else { return Ok(None) };
+    Ok(Some(file.strip_prefix(root)?.to_string_lossy().into_owned()))
 }
 
 /// Records that a migration has added files to the volume at `root`. The takeovers stay on record, because the copy
 /// need not replace what they have lost.
-pub fn record_migration(root: &Path) -> anyhow::Result<()> {
+pub fn record_migration(root: &Path, exclude: &[String]) -> anyhow::Result<()> {
     let takeovers = identify(root).map_or_default(|origin| origin.takeovers);
-    Origin { takeovers, ..Origin::new(Source::Migration) }.write(root)
+    Origin { takeovers, ..Origin::new(Source::Migration) }.write(root)?;
+    remember_data(root, exclude);
+    Ok(())
 }
 
 #[cfg(test)]
@@ -228,11 +260,11 @@ mod tests {
     #[test]
     fn wipe_that_spares_the_record_starts_a_new_one_and_an_exclusion_does_not() {
         let root = volume();
-        let (directory, scores) = (Directory { root: root.path().into() }, root.path().join("scores"));
+        let scores = root.path().join("scores");
         let home = root.path().join(INTERNAL).join("source/home/.bittensor");
         fs::create_dir_all(&home).unwrap();
         fs::write(home.join("other"), "kept").unwrap();
-        let id = |exclude: &[String]| notice_wipe(&directory, exclude).unwrap().id;
+        let id = |exclude: &[String]| notice_wipe(root.path(), exclude).unwrap().id;
         let first = id(&[]);
         assert_eq!(id(&[]), first, "a directory that never had data has lost none");
         fs::write(&scores, "old").unwrap();
@@ -243,6 +275,39 @@ mod tests {
         assert_ne!(second, first);
         fs::write(&scores, "fresh").unwrap();
         assert_eq!((id(&[]), identify(root.path()).unwrap().source), (second, Source::FreshStart));
+    }
+
+    #[test]
+    fn only_the_loss_of_all_data_is_a_wipe() {
+        let home = ".mycelium-state/source/home/.bittensor/scores";
+        // The files that stay, the file that is deleted, and whether that is a wipe.
+        for (kept, deleted, is_wipe) in [
+            (&[".gitkeep", "run.lock", "models/large", ".cache/pip/wheel"][..], "scores", true),
+            (&[], home, true),
+            (&[home], "validator.pid", false),
+            (&["z"], "a", false),
+            (&["a"], "z", false),
+        ] {
+            let root = volume();
+            for name in kept.iter().chain([&deleted]) {
+                let path = root.path().join(name);
+                fs::create_dir_all(path.parent().unwrap()).unwrap();
+                fs::write(path, if *name == ".gitkeep" { "" } else { "data" }).unwrap();
+            }
+            let id = || notice_wipe(root.path(), &["models/".into()]).unwrap().id;
+            let first = id();
+            fs::remove_file(root.path().join(deleted)).unwrap();
+            assert_eq!(id() != first, is_wipe, "{deleted} beside {kept:?}");
+        }
+    }
+
+    #[test]
+    fn wipe_straight_after_a_migration_is_noticed() {
+        let root = volume();
+        fs::write(root.path().join("scores"), "copied").unwrap();
+        record_migration(root.path(), &[]).unwrap();
+        fs::remove_file(root.path().join("scores")).unwrap();
+        assert_eq!(notice_wipe(root.path(), &[]).unwrap().source, Source::FreshStart);
     }
 
     #[test]

@@ -2,6 +2,7 @@
 
 use anyhow::Context as _;
 use clap::Args;
+use sidecar_data::volume::origin;
 use sidecar_data::volume::sets::Sets;
 use sidecar_util::escape;
 
@@ -38,5 +39,6 @@ pub(super) fn restore(args: &RestoreSetArgs) -> anyhow::Result<()> {
         Ok(run)
     })?;
     sets.commit_restore(args.volume.settings.new_revision.as_deref()).with_context(|| directory.unwritable())?;
+    origin::remember_data(&directory.root, &args.volume.settings.exclude);
     directory.set_run(run).with_context(|| directory.unwritable())
 }

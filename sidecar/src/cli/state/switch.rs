@@ -63,13 +63,23 @@ fn switch(args: &SwitchArgs) -> anyhow::Result<String> {
     let unfinished =
         || format!("cannot move the files in `{}`: check their owner and the free space", directory.root.display());
     let sets = Sets { root: directory.root.clone() };
-    let is_plain_start = args.to.is_none() && args.clean.is_none();
+    let exclude = &args.volume.settings.exclude;
     // Leftovers that cannot be removed must not keep a validator with complete files from starting.
-    if !is_plain_start || directory.is_unfinished() {
-        directory.finish().with_context(unfinished)?;
+    if let Err(error) = directory.finish()
+        && directory.is_unfinished()
+    {
+        return Err(error.context(unfinished()));
     }
-    origin::notice_wipe(&directory, &args.volume.settings.exclude);
-    if is_plain_start {
+    // What an update on trial has deleted is not lost, because a rollback brings it back.
+    let has_copy = match args.to {
+        None => false,
+        Some(Code::Returning) if sets.has(ASIDE, &args.id) => true,
+        Some(_) => sets.has(COPY, &args.id),
+    };
+    if !has_copy {
+        origin::notice_wipe(&directory.root, exclude);
+    }
+    if args.to.is_none() && args.clean.is_none() {
         return Ok(String::new());
     }
     let mut results = Vec::new();
@@ -86,6 +96,9 @@ fn switch(args: &SwitchArgs) -> anyhow::Result<String> {
         let name = format!("unclean-{number}");
         sets.put_source_aside(&name).with_context(unfinished)?;
         results.push(format!("the git commit is installed from scratch, and the previous /code is in {SHOWN}/{name}"));
+    }
+    if args.clean.is_some() || matches!(args.to, Some(Code::Old | Code::Returning)) {
+        origin::remember_data(&directory.root, exclude);
     }
     Ok(results.join("; "))
 }

@@ -147,7 +147,9 @@ pub(super) fn import(args: &ImportArgs) -> anyhow::Result<()> {
         directory.set_run(run).with_context(|| directory.unwritable())?;
         let mut origin = Origin::new(Source::Archive);
         origin.missing = staged.scope.skipped;
-        origin.write(&directory.root).with_context(|| directory.unwritable())
+        origin.write(&directory.root).with_context(|| directory.unwritable())?;
+        origin::remember_data(&directory.root, &volume.settings.exclude);
+        Ok(())
     };
     let replaced = replace();
     if args.template_volume {
@@ -168,7 +170,7 @@ fn merge(directory: &Directory, settings: &Settings) -> anyhow::Result<()> {
     staging.finish()?;
     for volume in &settings.merged_volumes {
         // The data is in place. Without the record, a backup can only be too careful.
-        if let Err(error) = origin::record_migration(volume) {
+        if let Err(error) = origin::record_migration(volume, &settings.exclude) {
             let problem = escape::line(&format!("`{}`: {error:#}", volume.display()));
             writeln!(io::stderr(), "warning: cannot record the origin of the data in {problem}")?;
         }

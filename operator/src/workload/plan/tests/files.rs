@@ -48,7 +48,7 @@ fn one_copy_serves_a_trial_its_hotfix_its_rollback_and_its_return() {
 }
 
 #[test]
-fn pod_of_a_validator_that_has_worked_looks_for_a_wipe_and_mounts_nothing_new() {
+fn plain_start_looks_for_a_wipe_and_mounts_nothing_new() {
     let mut run = working(&json!({}));
     run.settle(0);
     let pod = run.next_pod().unwrap();

@@ -43,7 +43,10 @@ fn running_pinned() -> Run {
     let mut run = Run::new("example/validator:1", Proof::Weights, &json!({}));
     run.workload.spec = pinned(1).spec;
     run.observed.pod = Some(ready_pod(&run.workload));
-    run.observed.history.working.as_mut().unwrap().pod = running(&run.workload, &observed()).into();
+    // The history has the pod without the container that prepares its files.
+    let mut pod = running(&run.workload, &observed());
+    pod.spec.as_mut().unwrap().init_containers.as_mut().unwrap().retain(|container| container.name == "sidecar");
+    run.observed.history.working.as_mut().unwrap().pod = pod.into();
     run
 }
 

@@ -375,8 +375,37 @@ fn plain_start_adds_no_file_and_notices_a_wipe() {
 }
 
 #[test]
-fn plain_start_does_not_depend_on_removing_leftovers() {
-    let volume = Volume::with(&[("scores", "old"), (".mycelium-state/partial/scores", "half")]);
+fn rollback_is_no_wipe() {
+    let id = |volume: &Volume| origin::notice_wipe(volume.0.path(), &[]).unwrap().id;
+    // The update deletes the scores.
+    let volume = Volume::with(&[("scores", "old")]);
+    let first = id(&volume);
+    volume.start(Code::New, "1");
+    fs::remove_file(volume.path("scores")).unwrap();
+    volume.start(Code::New, "1");
+    volume.start(Code::Old, "1");
+    assert_eq!((id(&volume), volume.read("scores")), (first, "old".into()));
+
+    // Only the update writes to `state.path`.
+    let volume = Volume::with(&[("T/scores", "old")]);
+    volume.start(Code::New, "1");
+    volume.write("scores", "new");
+    let first = id(&volume);
+    volume.start(Code::Old, "1");
+    assert_eq!((id(&volume), volume.read("scores")), (first, "-".into()));
+}
+
+#[test]
+fn leftovers_that_cannot_be_removed_stop_no_start() {
+    let volume = Volume::with(&[("scores", "old"), (".mycelium-state/partial/half", "")]);
+    // Even root cannot remove a tree whose paths are too long.
+    let (partial, outer) = (volume.path(".mycelium-state/partial"), volume.path(".mycelium-state/outer"));
+    for _ in 0..20 {
+        fs::create_dir(&outer).unwrap();
+        fs::rename(&partial, outer.join("d".repeat(250))).unwrap();
+        fs::rename(&outer, &partial).unwrap();
+    }
     assert_eq!(volume.switch(None, "", None), "");
-    assert!(volume.path(".mycelium-state/partial/scores").exists());
+    assert!(volume.start(Code::New, "1").contains("a rollback gets the copy"));
+    assert!(partial.exists());
 }
