@@ -546,8 +546,12 @@ fn sidecar(server: &ApiServer, pod: &Value) -> Option<Sidecar> {
     object("serviceaccounts", &pod["spec"]["serviceAccountName"])?;
     let secret = object("secrets", &volume("mycelium-hotkey")["projected"]["sources"][0]["secret"]["name"])?;
     let secret: Secret = serde_json::from_value(secret).unwrap();
-    let sidecar = pod["spec"]["initContainers"].as_array()?.iter().find(|container| container["name"] == "sidecar");
-    let lease = sidecar?["args"].as_array()?.iter().find_map(|arg| arg.as_str()?.strip_prefix("--lease=default/"))?;
+    let init_containers = pod["spec"]["initContainers"].as_array()?;
+    let container = |name: &str| init_containers.iter().find(|container| container["name"] == name);
+    let lease = container("sidecar")?["args"]
+        .as_array()?
+        .iter()
+        .find_map(|arg| arg.as_str()?.strip_prefix("--lease=default/"))?;
     let claim = object("persistentvolumeclaims", &volume("mycelium-state")["persistentVolumeClaim"]["claimName"])?;
     let hotkey = public_hotkey(&secret.data?.get("hotkey")?.0).unwrap();
     let netuid = NetUid(if labels["mycelium.network/network"] == "default" { 1 } else { 2 });
@@ -563,8 +567,8 @@ fn sidecar(server: &ApiServer, pod: &Value) -> Option<Sidecar> {
         has_lease: true,
         is_standby,
         // Every state is 2 MiB in this model, so a limit of 1 MiB prevents checkpoints.
-        checkpoint: pod["spec"]["initContainers"][2]["args"][3]
-            .as_str()
+        checkpoint: container("mycelium-checkpoint")
+            .and_then(|container| container["args"][3].as_str())
             .is_some_and(|limit| limit != "--max-mib=1")
             .then(|| CheckpointStatus { time_ms: Some(1), ..CheckpointStatus::default() }),
         holder: Holder::default(),
