@@ -94,12 +94,14 @@ def test_prefix_that_selects_no_measurement_fails(tmp_path):
 
 
 FLEET = """
-import pathlib, signal, sys
+import pathlib, select, signal, sys
 signal.signal(signal.SIGHUP, signal.SIG_DFL)  # The tests may run under `nohup`.
 import fleet
 with fleet.Processes(pathlib.Path(sys.argv[1])) as processes:
     print(processes.start("node", "sleep", 600).popen.pid, flush=True)
-    sys.stdin.read()
+    # Python would never handle a signal that arrives just before a read without a timeout.
+    while not select.select([sys.stdin], [], [], 0.1)[0]:
+        pass
 """
 
 
