@@ -1,6 +1,7 @@
 """bittensor 11, the rewritten SDK: reads by namespace, intents, raw calls and subscriptions.
 
-Raw calls replace the operations that use the encrypted transaction pool of the public network.
+Raw calls replace the operations that use the encrypted transaction pool of the public network. The SDK refuses a raw
+registration.
 """
 
 from __future__ import annotations

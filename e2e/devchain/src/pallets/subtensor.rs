@@ -1048,11 +1048,11 @@ pub mod pallet {
     pub type DissolveNetworkScheduleDuration<T: Config> =
         StorageValue<_, BlockNumberFor<T>, ValueQuery, BlockCount<36_000>>;
 
-    /// Dissolved subnets that wait for their removal. The SDK reads it to list subnets, and here it is always empty.
+    /// Queue of dissolved subnets to remove. It is always empty here, but the SDK reads it to list subnets.
     #[pallet::storage]
     pub type DissolveCleanupQueue<T: Config> = StorageValue<_, Vec<NetUid>, ValueQuery>;
 
-    /// The subnet that is being removed, which is always none. Mainnet also stores the progress.
+    /// The subnet that is being removed. It is never set here. Mainnet also stores the progress of the removal.
     #[pallet::storage]
     pub type CurrentDissolveCleanupStatus<T: Config> = StorageValue<_, NetUid, OptionQuery>;
 
