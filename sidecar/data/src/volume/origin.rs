@@ -167,7 +167,7 @@ pub fn notice_wipe(root: &Path, exclude: &[String]) -> Option<Origin> {
     remember_data(root, exclude)
 }
 
-/// Like [`identify`], but also records that the present data is what the volume should have.
+/// Like [`identify`], but also records a current data file, which [`notice_wipe`] looks for later.
 pub fn remember_data(root: &Path, exclude: &[String]) -> Option<Origin> {
     let stored = identify(root)?;
     let data_file = match find_data(root, &[Area::State], exclude) {

@@ -70,13 +70,13 @@ fn switch(args: &SwitchArgs) -> anyhow::Result<String> {
     {
         return Err(error.context(unfinished()));
     }
-    // What an update on trial has deleted is not lost, because a rollback brings it back.
-    let has_copy = match args.to {
+    // Files that an update deletes during its trial are not lost, because a rollback restores the saved files.
+    let has_saved_files = match args.to {
         None => false,
         Some(Code::Returning) if sets.has(ASIDE, &args.id) => true,
         Some(_) => sets.has(COPY, &args.id),
     };
-    if !has_copy {
+    if !has_saved_files {
         origin::notice_wipe(&directory.root, exclude);
     }
     if args.to.is_none() && args.clean.is_none() {
