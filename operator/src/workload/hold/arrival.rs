@@ -2,11 +2,12 @@
 
 use crds::v1alpha1::first_start::gate;
 use k8s_openapi::api::core::v1::PodSpec;
+use kube::ResourceExt;
 
 use crate::model::workload::Workload;
 use crate::model::{pod_health, replicas};
-use crate::resources::placeholder;
 use crate::resources::pod::config_map_names;
+use crate::resources::{claim, placeholder};
 use crate::workload::observe::Observed;
 
 /// Returns whether the manifest asks to wait for data: `import` refers to the gate, and `adopt` sets an annotation.
@@ -38,6 +39,13 @@ pub(super) fn has_run(workload: &Workload, observed: &Observed) -> bool {
         return false;
     }
     let active = &observed.placement.active;
+    // The sidecar's PVC says nothing about an imported PVC that was deleted and created again.
+    if active.program.is_none() && claim::mounts_imported(workload) {
+        let created = observed.imported_claim.as_ref().and_then(ResourceExt::creation_timestamp);
+        if created.is_none_or(|created| created.0 >= workload.created) {
+            return false;
+        }
+    }
     let volume = active.program.as_ref().unwrap_or(&active.sidecar);
     volume.claim.as_ref().is_some_and(|claim| !replicas::is_unused(claim))
 }

@@ -82,3 +82,30 @@ async fn only_a_validator_that_has_never_run_waits_for_its_data() {
         assert_eq!(world.server.get(GATE).is_some(), starts, "has run: {has_run}, is migrating: {is_migrating}");
     }
 }
+
+#[tokio::test]
+async fn validator_without_state_waits_again_if_its_imported_volume_is_gone() {
+    for has_kept_volume in [true, false] {
+        let world = World::new().with_secret();
+        if has_kept_volume {
+            let metadata = json!({
+                "name": "validator-v1-volumes", "namespace": "default", "creationTimestamp": "2020-01-01T00:00:00Z",
+            });
+            world.server.put(CLAIM, json!({ "metadata": metadata }));
+        }
+        let workload = imported(|workload| {
+            workload["metadata"]["creationTimestamp"] = json!("2021-01-01T00:00:00Z");
+            workload["spec"]["state"] = Value::Null;
+        });
+        world.server.put(VALIDATOR, workload);
+        world.settle().await;
+
+        // An earlier Validator with this name has used the sidecar's volume.
+        let path = "/api/v1/namespaces/default/persistentvolumeclaims/state-validator-v1";
+        let mut claim = world.server.get(path).unwrap();
+        claim["metadata"]["annotations"][labels::MACHINE] = json!("server");
+        world.server.put(path, claim);
+        world.settle().await;
+        assert_eq!(world.server.get(GATE).is_some(), has_kept_volume);
+    }
+}
