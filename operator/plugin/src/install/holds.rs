@@ -1,7 +1,7 @@
 //! Refuses a downgrade while a validator or miner is held, because an older operator might start it.
 
 use anyhow::Result;
-use crds::v1alpha1::hold::{self, Holds};
+use crds::v1alpha1::hold::{self, HoldReason, Holds};
 use k8s_openapi::api::core::v1::ConfigMap;
 
 use super::check::Check;
@@ -29,12 +29,15 @@ fn problems(record: &ConfigMap) -> Vec<String> {
         let (state, advice) = (hold.reason.describe(), hold.reason.advice(&workload));
         format!("{workload} in {namespace} {state}, and an older operator could start it: {advice}")
     };
-    holds.holds.iter().map(describe).collect()
+    // A backup's hold only expires while the workload exists, but a backup leaves the files of a deleted one intact.
+    let owners = record.metadata.owner_references.as_deref().unwrap_or_default();
+    let is_deleted = !owners.is_empty() && owners.iter().all(|owner| owner.kind == "PersistentVolumeClaim");
+    holds.holds.iter().filter(|hold| !is_deleted || hold.reason != HoldReason::BackingUp).map(describe).collect()
 }
 
 #[cfg(test)]
 mod tests {
-    use crds::v1alpha1::hold::{Hold, HoldReason};
+    use crds::v1alpha1::hold::Hold;
     use serde_json::json;
 
     use super::*;
@@ -51,5 +54,20 @@ mod tests {
         assert!(of(json!({ "holds.v2.json": "{}" }))[0].contains("newer plugin"));
         holds.insert(Hold::new(HoldReason::Restoring, "1".into(), "me".into(), jiff::Timestamp::UNIX_EPOCH));
         assert!(of(json!(holds.to_data()))[0].starts_with("validator/sn-7 in a is being restored"));
+    }
+
+    #[test]
+    fn backup_of_a_deleted_workload_is_no_problem() {
+        let count = |reason, owners: &[&str]| {
+            let mut holds = Holds::default();
+            holds.insert(Hold::new(reason, "1".into(), "me".into(), jiff::Timestamp::UNIX_EPOCH));
+            let owners: Vec<_> = owners.iter().map(|kind| json!({ "kind": kind })).collect();
+            let metadata = json!({ "name": "validator-a-holds", "namespace": "a", "ownerReferences": owners });
+            problems(&serde_json::from_value(json!({ "metadata": metadata, "data": holds.to_data() })).unwrap()).len()
+        };
+        assert_eq!(count(HoldReason::BackingUp, &["PersistentVolumeClaim"]), 0);
+        assert_eq!(count(HoldReason::BackingUp, &["Validator", "PersistentVolumeClaim"]), 1);
+        assert_eq!(count(HoldReason::BackingUp, &[]), 1);
+        assert_eq!(count(HoldReason::Restoring, &["PersistentVolumeClaim"]), 1);
     }
 }
