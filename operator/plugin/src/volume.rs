@@ -100,9 +100,18 @@ pub(crate) fn replace(
     let finish = || {
         control.remove_pods(Pods::Only(pod))?;
         match afterwards {
-            Afterwards::Nothing => taken.release(control, note_arrival),
-            Afterwards::OtherSteps => taken.change(control, |hold| hold.has_data = true),
-            Afterwards::Confirmation => taken.release(control, |holds| holds.insert(unconfirmed.clone())),
+            Afterwards::Nothing => taken.release(control, end_wait_if_complete),
+            Afterwards::OtherSteps => {
+                hold::update(control, |holds| {
+                    end_wait(holds);
+                    Ok(())
+                })?;
+                taken.change(control, |hold| hold.has_data = true)
+            }
+            Afterwards::Confirmation => taken.release(control, |holds| {
+                end_wait(holds);
+                holds.insert(unconfirmed.clone());
+            }),
         }
     };
     finish()
@@ -127,11 +136,16 @@ fn take_for_restore(control: &impl Control, prepare: impl Fn(&Holds, &mut Hold) 
     })
 }
 
-/// Ends the wait of an imported workload after a restore, unless a copy to one of its other volumes is incomplete.
-fn note_arrival(holds: &mut Holds) {
+/// Records that the data of an imported workload has arrived.
+fn end_wait(holds: &mut Holds) {
+    holds.remove(HoldReason::WaitingForData);
+    holds.has_arrived = true;
+}
+
+/// Like [`end_wait`], unless a copy to one of the workload's other volumes is incomplete.
+fn end_wait_if_complete(holds: &mut Holds) {
     if holds.get(HoldReason::WaitingForData).is_none_or(|hold| hold.unfinished.is_empty()) {
-        holds.remove(HoldReason::WaitingForData);
-        holds.has_arrived = true;
+        end_wait(holds);
     }
 }
 

@@ -45,7 +45,5 @@ fn leave_stage(control: &impl Control, holds: &mut Holds, is_old_server_off: boo
     for reason in STAGES {
         holds.remove(reason);
     }
-    holds.remove(HoldReason::WaitingForData);
-    holds.has_arrived = true;
     Ok(())
 }

@@ -41,13 +41,15 @@ enum Command {
     Confirm,
     /// `restore all` from another cluster, without `--old-server-is-off`.
     Rehearse,
+    /// `restore all` for a deleted resource, which keeps the volumes that it has left.
+    Recreate,
     Copy,
     Adopt,
     Back,
     DeleteAndApply,
 }
 
-const COMMANDS: [Command; 11] = [
+const COMMANDS: [Command; 12] = [
     Command::Stop,
     Command::Start,
     Command::Backup,
@@ -55,6 +57,7 @@ const COMMANDS: [Command; 11] = [
     Command::RestoreAll,
     Command::Confirm,
     Command::Rehearse,
+    Command::Recreate,
     Command::Copy,
     Command::Adopt,
     Command::Back,
@@ -135,6 +138,10 @@ impl Process<'_> {
             Command::Rehearse => {
                 self.restore(Afterwards::Confirmation)?;
                 self.replace_spec(Some(Suspension::Restore))
+            }
+            Command::Recreate => {
+                volume::hold_without_writing(self)?;
+                stages::release(self, false)
             }
             Command::Copy => self.copy(),
             Command::Adopt | Command::Back => self.adopt(command == Command::Back),
