@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 
+use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::{Change, Outcome};
@@ -41,6 +42,17 @@ pub struct Revisions {
     pub undone: Vec<Vec<Pin>>,
 }
 
+/// What a history says about the code that ran last.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LastRun {
+    /// Its git commit, or the image of its first container.
+    pub image: Option<String>,
+    /// When the last edit that was not rolled back got its result.
+    pub edited_at: Option<Timestamp>,
+    /// When any revision last got a result.
+    pub changed_at: Option<Timestamp>,
+}
+
 /// The part of the operator's history that a backup reads.
 #[derive(Deserialize)]
 struct History {
@@ -56,6 +68,7 @@ struct Entry {
     outcome: Outcome,
     updates: Vec<Pin>,
     images: Vec<String>,
+    time: Option<Timestamp>,
 }
 
 #[derive(Deserialize)]
@@ -64,26 +77,54 @@ struct Working {
     images: BTreeMap<String, String>,
 }
 
-impl Revisions {
-    /// Reads the data of a history ConfigMap. `templates` has the image of each container in the pod template, by its name.
-    pub fn read(data: &BTreeMap<String, String>, templates: &BTreeMap<String, String>) -> anyhow::Result<Self> {
-        let restored: Self =
-            data.get(REVISIONS).map(|json| serde_json::from_str(json)).transpose()?.unwrap_or_default();
+impl History {
+    fn read(data: &BTreeMap<String, String>) -> anyhow::Result<Option<Self>> {
         let Some(json) = data.get(HISTORY).or(data.get(HISTORY_V1)) else {
             anyhow::ensure!(
                 !data.keys().any(|key| key.starts_with("history.")),
                 "it has a newer format: upgrade the plugin"
             );
-            return Ok(restored);
+            return Ok(None);
         };
-        let History { entries, working, updates } = serde_json::from_str(json)?;
-        let undone = entries.iter().filter(|entry| entry.outcome == Outcome::Final && entry.change.has_release());
+        Ok(Some(serde_json::from_str(json)?))
+    }
+
+    /// Returns the revision that runs, and the last pod that has worked. Returns `None` if none has worked yet.
+    fn running(&self) -> Option<(&Entry, &Working)> {
+        let working = self.working.as_ref()?;
+        let on_trial = self.entries.iter().rfind(|entry| matches!(entry.outcome, Outcome::Trial | Outcome::Kept));
+        let proven = self.entries.iter().find(|entry| entry.number == working.number);
+        Some((on_trial.or(proven)?, working))
+    }
+}
+
+impl LastRun {
+    /// Reads the data of a history ConfigMap. Returns `None` if no pod has worked yet.
+    pub fn read(data: &BTreeMap<String, String>) -> anyhow::Result<Option<Self>> {
+        let Some(history) = History::read(data)? else { return Ok(None) };
+        let Some((running, _)) = history.running() else { return Ok(None) };
+        let edits = history.entries.iter().filter(|entry| {
+            entry.change.has_edit() && matches!(entry.outcome, Outcome::Trial | Outcome::Kept | Outcome::Proven)
+        });
+        Ok(Some(Self {
+            image: running.images.first().cloned(),
+            edited_at: edits.filter_map(|entry| entry.time).max(),
+            changed_at: history.entries.iter().filter_map(|entry| entry.time).max(),
+        }))
+    }
+}
+
+impl Revisions {
+    /// Reads the data of a history ConfigMap. `templates` has the image of each container in the pod template, by its name.
+    pub fn read(data: &BTreeMap<String, String>, templates: &BTreeMap<String, String>) -> anyhow::Result<Self> {
+        let restored: Self =
+            data.get(REVISIONS).map(|json| serde_json::from_str(json)).transpose()?.unwrap_or_default();
+        let Some(history) = History::read(data)? else { return Ok(restored) };
+        let undone =
+            history.entries.iter().filter(|entry| entry.outcome == Outcome::Final && entry.change.has_release());
         let undone = undone.map(|entry| entry.updates.clone()).collect();
-        let on_trial = entries.iter().rfind(|entry| matches!(entry.outcome, Outcome::Trial | Outcome::Kept));
-        let proven =
-            entries.iter().find(|entry| working.as_ref().is_some_and(|working| working.number == entry.number));
-        let Some((running, working)) = on_trial.or(proven).zip(working) else {
-            return Ok(Self { updates, images: restored.images, undone });
+        let Some((running, working)) = history.running() else {
+            return Ok(Self { updates: history.updates, images: restored.images, undone });
         };
         let pin = |(container, template): (&String, &String)| {
             let (_, digest) = working.images.get(container)?.split_once('@')?;

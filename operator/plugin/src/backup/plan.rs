@@ -1,26 +1,27 @@
 //! Plans what `restore all` will do. Planning verifies the backup and does not change anything.
 
+mod revision;
+
 use std::collections::BTreeSet;
 
 use anyhow::{Context as _, Result, bail, ensure};
-use crds::v1alpha1::SourceSpec;
 use crds::v1alpha1::annotations::ACTIVE_REPLICA;
 use crds::v1alpha1::hold::{HoldReason, Holds};
-use crds::v1alpha1::restore::Revisions;
+use crds::v1alpha1::restore::{LastRun, Revisions};
 use serde_json::json;
 
+use self::revision::History;
 use super::directory::Directory;
 use super::hotkeys::{self, KeySource};
 use super::index::{Backups, OmittedKey, Saved, cluster_id};
 use super::objects::{CLAIM, Object};
 use super::{IN_PROGRESS, RESTORED_FROM, Request, chart, save, say, stages};
-use crate::cluster::control::Control as _;
+use crate::cluster::control::{Control as _, Seen};
 use crate::cluster::hold;
 use crate::cluster::kubectl::{Kubectl, List};
 use crate::cluster::storage;
 use crate::cluster::suspension::{self, Suspension};
 use crate::cluster::target::Target;
-use crate::cluster::workload::Workload;
 use crate::{host, output};
 
 pub(super) struct Plan {
@@ -37,7 +38,7 @@ pub(super) enum Step {
     Replace,
     /// The workload was deleted, and has left the volumes that were backed up. Their data is newer than the backup.
     Recreate,
-    /// An earlier run has already restored the workload from this backup.
+    /// An earlier run has already restored or recreated the workload.
     Keep,
 }
 
@@ -54,8 +55,12 @@ pub(super) struct WorkloadPlan {
     pub(super) is_held: bool,
     /// The revisions with which the workload starts, unless `--newest` applies.
     pub(super) revisions: Revisions,
-    /// Whether the cluster has a history for the workload.
-    pub(super) has_history: bool,
+    /// Whether the cluster has a history for the workload that remains true after the restore.
+    pub(super) keeps_history: bool,
+    /// The code that ran last, if it is also the code that starts.
+    last_revision: Option<String>,
+    /// The suspension that the restored resource has until it is started.
+    pub(super) suspension: Option<Suspension>,
     /// The saved Validator or Miner.
     pub(super) resource: Object,
     /// The saved objects that the workload needs.
@@ -75,51 +80,39 @@ impl WorkloadPlan {
         request.flags.newest && (self.step != Step::Keep || (self.is_held && !self.target.may_run()))
     }
 
-    /// Returns the suspension that the restored resource has until it is started.
-    pub(super) fn suspension(&self) -> Option<Suspension> {
-        if self.saved.is_suspended {
-            Some(Suspension::Other)
-        } else if self.is_confirmed {
-            None
-        } else {
-            Some(Suspension::Restore)
-        }
-    }
-
     /// Returns whether the workload runs once the restore has released it.
     pub(super) fn should_run(&self) -> bool {
         let now = if self.exists() { Suspension::of(&self.target.workload) } else { None };
-        let after = if self.step == Step::Keep { now } else { suspension::after_restore(now, self.suspension()) };
+        let after = if self.step == Step::Keep { now } else { suspension::after_restore(now, self.suspension) };
         matches!(after, None | Some(Suspension::Restore))
     }
 
-    /// Describes the code that starts. The operator ignores a saved revision that the spec no longer refers to, as
-    /// after an edit that was undone.
+    /// Returns whether the workload continues with the data that it had, instead of the backup's.
+    pub(super) fn keeps_volumes(&self) -> bool {
+        let is_restored = self.target.workload.annotation(RESTORED_FROM) == Some(&self.saved.time.to_string());
+        self.step == Step::Recreate || (self.step == Step::Keep && !is_restored)
+    }
+
+    /// Returns the workload's `RESTORED_FROM` annotation after this restore.
+    pub(super) fn mark(&self) -> String {
+        if self.step == Step::Recreate { recreated_mark(&self.saved) } else { self.saved.time.to_string() }
+    }
+
+    /// Describes the code that starts.
     fn describe_revision(&self) -> String {
+        if let Some(unchanged) = &self.last_revision {
+            return unchanged.clone();
+        }
         let mut workload = self.target.workload.clone();
         if self.step != Step::Keep {
             workload.spec = self.resource.field("spec").clone();
         }
-        describe_revision(&workload, &self.revisions)
+        revision::describe(&workload, &self.revisions)
     }
 }
 
-fn describe_revision(workload: &Workload, revisions: &Revisions) -> String {
-    let source: Option<SourceSpec> = serde_json::from_value(workload.spec["source"].clone()).ok();
-    let mut templates: Vec<_> =
-        storage::template(workload).containers.into_iter().filter_map(|one| one.image).collect();
-    if let Some(source) = &source {
-        templates = vec![source.template()];
-    }
-    // An image that auto-updates have installed says more than the digest of a supporting container.
-    let mut pins = revisions.updates.iter().chain(&revisions.images);
-    match (pins.find(|pin| templates.contains(&pin.template)), source) {
-        (Some(pin), _) => output::short_image(&pin.image),
-        (None, Some(source)) if source.commit().is_none() => {
-            format!("the newest of {}", source.git_ref.as_deref().unwrap_or("the default branch"))
-        }
-        (None, _) => "as in the spec".into(),
-    }
+fn recreated_mark(saved: &Saved) -> String {
+    format!("{}, without the data", saved.time)
 }
 
 /// Returns whether a key of the index matches the user's `NAME`, `KIND/NAME` or `NAMESPACE/KIND/NAME`.
@@ -200,15 +193,24 @@ impl Plan {
         let is_confirmed =
             request.flags.old_server_is_off || ran_here || holds.get(HoldReason::RestoringStore).is_some();
         let is_held = step != Step::Keep || stages::is_pending(&holds, suspension);
-        if ran_here && target.workload.metadata.uid.is_none() && !saved.is_suspended {
+        let suspension = wanted_suspension(&target, &saved, &holds, is_confirmed);
+        if suspension == Some(Suspension::RevertedMigration) {
+            self.notes.insert(format!("{}.", hold::refusal(name, HoldReason::MigrationReverted)));
+        } else if ran_here && target.workload.metadata.uid.is_none() && suspension.is_none() {
             self.notes.insert(format!(
                 "{name} starts at once: make sure that it has not moved to pm2, Docker or another server."
             ));
         }
-        let history = target.kubectl.find::<Object>(&format!("configmap/{}", target.workload.history_name()))?;
-        let has_history = history.is_some();
-        let keeps_history = has_history && matches!(step, Step::Keep | Step::Recreate);
-        let revisions = if keeps_history { save::read_revisions(&target)? } else { saved.revisions.clone() };
+        let history = if is_same_cluster || step == Step::Keep { kept_history(&target, &saved, step)? } else { None };
+        let is_older_spec =
+            step == Step::Recreate && history.as_ref().is_some_and(|history| history.is_edited_since(saved.time));
+        if is_older_spec {
+            self.notes.insert(format!(
+                "{name} was edited after this backup, so the older spec goes on trial with the newer files. \
+                 To keep the edit, apply your own manifest instead."
+            ));
+        }
+        let last_revision = if is_older_spec { None } else { history.as_ref().and_then(History::describe) };
         for object in objects.iter().filter(|object| object.kind != CLAIM) {
             self.compare(object, &target.kubectl)?;
         }
@@ -228,6 +230,7 @@ impl Plan {
             });
             keys.push((key.clone(), source));
         }
+        let saved_revisions = saved.revisions.clone();
         Ok(WorkloadPlan {
             name: name.into(),
             saved,
@@ -235,8 +238,10 @@ impl Plan {
             step,
             is_confirmed,
             is_held,
-            revisions,
-            has_history,
+            keeps_history: history.is_some(),
+            revisions: history.map_or(saved_revisions, |history| history.revisions),
+            last_revision,
+            suspension,
             resource,
             objects,
             target,
@@ -291,6 +296,7 @@ impl Plan {
                 Step::Create => "restore",
                 Step::Replace => "REPLACE its data",
                 Step::Recreate => "recreate it, keep its volumes",
+                Step::Keep if workload.keeps_volumes() => "keep its volumes",
                 Step::Keep => "already restored",
             };
             let start = if workload.step == Step::Keep && !workload.is_held {
@@ -330,6 +336,33 @@ impl Plan {
     }
 }
 
+fn wanted_suspension(target: &Target, saved: &Saved, holds: &Holds, is_confirmed: bool) -> Option<Suspension> {
+    if holds.get(HoldReason::MigrationReverted).is_some() {
+        return Some(Suspension::RevertedMigration);
+    }
+    // A workload that the user has started since the backup keeps running.
+    let is_started = target.workload.metadata.uid.is_some()
+        && !target.workload.is_suspended()
+        && !Seen::of(target).is_waiting(holds);
+    if saved.is_suspended && !is_started {
+        return Some(Suspension::Other);
+    }
+    if is_confirmed { None } else { Some(Suspension::Restore) }
+}
+
+/// Returns the workload's history in the cluster, unless the restore has to replace it.
+fn kept_history(target: &Target, saved: &Saved, step: Step) -> Result<Option<History>> {
+    let Some(data) = save::read_history(target)? else { return Ok(None) };
+    let read =
+        || anyhow::Ok(History { revisions: save::revisions_in(target, &data)?, last_run: LastRun::read(&data)? });
+    match read() {
+        Ok(history) if history.outlasts(step, &saved.revisions, saved.time) => Ok(Some(history)),
+        // A restore that writes the volumes also repairs a damaged history.
+        Err(error) if matches!(step, Step::Keep | Step::Recreate) => Err(error),
+        _ => Ok(None),
+    }
+}
+
 /// What the cluster has of the volumes for which a backup has an archive.
 struct Volumes {
     /// A PVC that may contain data.
@@ -362,11 +395,17 @@ impl Volumes {
 fn step(target: &Target, saved: &Saved, holds: &Holds, volumes: &Volumes, request: &Request<'_>) -> Result<Step> {
     let (workload, is_half_written) = (&target.workload, hold::is_half_restored(holds));
     let exists = workload.metadata.uid.is_some();
-    if workload.annotation(RESTORED_FROM) == Some(&saved.time.to_string()) && !is_half_written {
+    let (mark, is_pending) = (workload.annotation(RESTORED_FROM), stages::is_pending(holds, Suspension::of(workload)));
+    if mark == Some(&saved.time.to_string()) && !is_half_written {
         // Do not replace the data twice. An interrupted command is repeated with all its flags, and the command that
         // starts the fleet may also include `--replace`.
-        let is_repeated = stages::is_pending(holds, Suspension::of(workload)) && !request.flags.newest;
+        let is_repeated = is_pending && !request.flags.newest;
         return Ok(if request.replace && !is_repeated { Step::Replace } else { Step::Keep });
+    }
+    // A resource that was applied during a restore, or again since, has the restore's hold but not its annotation.
+    let is_recreated = mark == Some(&recreated_mark(saved)) || (mark.is_none() && is_pending);
+    if exists && is_recreated && !is_half_written && !request.replace {
+        return Ok(Step::Keep);
     }
     match &volumes.used {
         None if !exists => Ok(Step::Create),
@@ -374,25 +413,5 @@ fn step(target: &Target, saved: &Saved, holds: &Holds, volumes: &Volumes, reques
         Some(_) if !exists && volumes.are_all_saved && !is_half_written => Ok(Step::Recreate),
         Some(claim) if !exists => bail!("its PVC `{claim}` already exists: pass --replace to overwrite its data"),
         _ => bail!("it already exists: pass --replace to overwrite its data"),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use crds::v1alpha1::restore::Pin;
-
-    use super::*;
-
-    #[test]
-    fn saved_commit_of_another_branch_is_not_named() {
-        let image = format!("https://git.example/a:main@{}", "7".repeat(40));
-        let pin = Pin { template: "git+https://git.example/a:main".into(), image };
-        let revisions = Revisions { updates: vec![pin], ..Revisions::default() };
-        let describe = |branch: &str| {
-            let spec = json!({ "source": { "repository": "https://git.example/a", "ref": branch, "command": ["a"] } });
-            describe_revision(&Workload { spec, ..Workload::named("Validator", "a", "b") }, &revisions)
-        };
-        assert!(describe("main").contains("7777777"));
-        assert_eq!(describe("next"), "the newest of next");
     }
 }

@@ -62,7 +62,7 @@ pub(super) fn run(
             if plan.is_confirmed {
                 volume::hold_without_writing(&target)?;
             }
-            if plan.takes_newest(request) || !plan.has_history {
+            if plan.takes_newest(request) || !plan.keeps_history {
                 write_history(&target, &revisions)?;
             }
             write_workload(plan, resource)?;
@@ -114,7 +114,10 @@ fn write_volumes(
             // Drop the error's type: even if this volume is unchanged, an earlier one may have been replaced.
             imported.map_err(|error| anyhow!("cannot restore the volume `{volume}`: {error:#}"))?;
         }
-        write_history(target, revisions)
+        if plan.takes_newest(request) || !plan.keeps_history {
+            write_history(target, revisions)?;
+        }
+        Ok(())
     })
 }
 
@@ -248,15 +251,15 @@ fn write_history(target: &Target, revisions: &Revisions) -> Result<()> {
 }
 
 fn write_workload(plan: &WorkloadPlan, mut resource: Object) -> Result<()> {
-    resource.annotate(RESTORED_FROM, &plan.saved.time.to_string());
+    resource.annotate(RESTORED_FROM, &plan.mark());
     if !plan.exists() {
-        resource.set_suspension(plan.suspension());
+        resource.set_suspension(plan.suspension);
         return resource.create(&plan.target.kubectl);
     }
     plan.target.rewrite(|now, spec, annotations| {
         *spec = resource.field("spec").clone();
         annotations.remove(FIRST_START);
         annotations.extend(resource.metadata.annotations.clone().unwrap_or_default());
-        suspension::set(spec, annotations, suspension::after_restore(Suspension::of(now), plan.suspension()));
+        suspension::set(spec, annotations, suspension::after_restore(Suspension::of(now), plan.suspension));
     })
 }

@@ -281,9 +281,17 @@ fn until_settled(target: &Target, timeout: &Timeout) -> Result<Target> {
 }
 
 pub(super) fn read_revisions(target: &Target) -> Result<Revisions> {
+    revisions_in(target, &read_history(target)?.unwrap_or_default())
+}
+
+/// Returns the data of the workload's history ConfigMap, if that exists.
+pub(super) fn read_history(target: &Target) -> Result<Option<BTreeMap<String, String>>> {
     let history: Option<ConfigMap> = target.kubectl.find(&format!("configmap/{}", target.workload.history_name()))?;
-    let data = history.and_then(|history| history.data).unwrap_or_default();
-    Revisions::read(&data, &storage::template_images(&target.workload)).context("cannot read its history")
+    Ok(history.map(|history| history.data.unwrap_or_default()))
+}
+
+pub(super) fn revisions_in(target: &Target, history: &BTreeMap<String, String>) -> Result<Revisions> {
+    Revisions::read(history, &storage::template_images(&target.workload)).context("cannot read its history")
 }
 
 /// Returns the metadata of the bound PVCs, keyed by volume name. A PVC that was never bound has no data.
@@ -353,7 +361,7 @@ fn notes(workload: &Workload, revisions: &Revisions) -> Vec<String> {
     }
     if workload.status.history.iter().any(|entry| entry.change.has_edit() && entry.result.is_barred()) {
         notes.push(
-            "its spec contains an edit that was rolled back, which a restore would apply: correct the spec".into(),
+            "its spec contains an edit that was rolled back, which a restore applies unless it can keep the history: correct the spec".into(),
         );
     }
     notes

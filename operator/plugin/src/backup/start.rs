@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use super::directory::Directory;
 use super::index::StoredFile;
-use super::plan::{Step, WorkloadPlan};
+use super::plan::WorkloadPlan;
 use super::{Failures, IN_PROGRESS, RESTORED_FROM, Request, say, stages, store};
 use crate::cluster::storage;
 use crate::cluster::target::Target;
@@ -26,8 +26,8 @@ pub(super) fn run(directory: &Directory, workloads: &[&WorkloadPlan], request: &
     for workload in workloads {
         if workload.should_run() {
             networks.entry(&workload.saved.network).or_default().push(*workload);
-        } else {
-            failures.check(&workload.name, release(&workload.target, request));
+        } else if failures.check(&workload.name, release(&workload.target, request)).is_some() {
+            say(&format!("{}: stays suspended. `kubectl mycelium why` says how to start it", workload.name));
         }
     }
     let mut started = Vec::new();
@@ -70,7 +70,7 @@ fn restore_store(
     let mut has_keys =
         network.status.as_ref().and_then(|status| status.group.as_ref()).is_some_and(|group| group.has_keys);
     // A Network that was deleted too does not know the keys that are still on a sidecar's volume.
-    for workload in workloads.iter().filter(|one| one.step == Step::Recreate && one.target.workload.is_validator()) {
+    for workload in workloads.iter().filter(|one| one.keeps_volumes() && one.target.workload.is_validator()) {
         let claim = format!("persistentvolumeclaim/{}", sidecar_claim(&workload.target.object_name()));
         has_keys |= workload.target.kubectl.find::<Value>(&claim)?.is_some();
     }

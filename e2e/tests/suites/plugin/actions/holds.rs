@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Result, ensure};
 use e2e::wait::wait_until;
+use serde_json::json;
 
 use super::paused::Paused;
 use super::{POD, VALIDATOR, deploy, fails, pod, python, spec, succeeds, text};
@@ -17,6 +18,15 @@ pub(crate) fn until_holds(subnet: &Subnet, node: &str, reasons: &[&str]) -> Resu
         ensure!(found.split_whitespace().eq(reasons.iter().copied()), "it has [{found}]");
         Ok(())
     })
+}
+
+/// Stores a hold, as `restore all` leaves it once the volumes are complete, or as `adopt --back` does.
+fn store_hold(subnet: &Subnet, reason: &str) -> Result<()> {
+    let hold = json!({
+        "reason": reason, "id": "1", "owner": "test", "since": jiff::Timestamp::now(), "hasData": true, "isRestoreAll": true,
+    });
+    let patch = json!({ "data": { "holds.v1.json": json!({ "holds": [hold] }).to_string() } });
+    subnet.run(&["patch", "configmap", &format!("{POD}-holds"), "--type=merge", &format!("--patch={patch}")]).map(drop)
 }
 
 fn write_scores(subnet: &Subnet, scores: &str) -> Result<()> {
@@ -122,8 +132,39 @@ fn deleted_validator_returns_from_a_backup_with_its_newer_scores() -> Result<()>
     write_scores(subnet, "newer")?;
     subnet.run(&["delete", VALIDATOR])?;
 
-    ensure!(succeeds(subnet, &["restore", "all", backup, "--yes"])?.contains("recreate it, keep its volumes"));
+    let restore = ["restore", "all", backup, "--yes"];
+    ensure!(succeeds(subnet, &restore)?.contains("recreate it, keep its volumes"));
     ensure!(scores(subnet)? == "newer");
+    ensure!(!succeeds(subnet, &restore)?.contains("already restored"));
+
+    // The command was interrupted, and GitOps has applied the manifest since.
+    subnet.run(&["delete", VALIDATOR])?;
+    store_hold(subnet, "Restoring")?;
+    subnet.deploy("validator", spec())?;
+    until_holds(subnet, VALIDATOR, &["Restoring"])?;
+    succeeds(subnet, &restore)?;
+    ensure!(scores(subnet)? == "newer");
+
+    subnet.run(&["delete", VALIDATOR])?;
+    store_hold(subnet, "MigrationReverted")?;
+    ensure!(succeeds(subnet, &restore)?.contains("keep suspended"));
+    ensure!(subnet.get(VALIDATOR)?["spec"]["suspend"] == true);
+    until_holds(subnet, VALIDATOR, &["MigrationReverted"])
+}
+
+#[test]
+#[ignore = "needs a cluster"]
+fn backup_of_a_stopped_validator_does_not_stop_it_again() -> Result<()> {
+    let (subnet, directory) = (&Subnet::start("stopped-backup")?, tempfile::tempdir()?);
+    let backup = text(directory.path())?;
+    deploy(subnet, spec())?;
+    write_scores(subnet, "saved")?;
+    succeeds(subnet, &["stop", "validator"])?;
+    succeeds(subnet, &["backup", "all", backup])?;
+    succeeds(subnet, &["start", "validator"])?;
+    write_scores(subnet, "newer")?;
+    succeeds(subnet, &["restore", "all", backup, "--replace", "--yes"])?;
+    ensure!(scores(subnet)? == "saved");
     Ok(())
 }
 
