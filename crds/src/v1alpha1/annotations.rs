@@ -48,3 +48,5 @@ pub const SOURCE: &str = "mycelium.network/source";
 
 /// Name of the volume that keeps an imported pod from starting until its data is in place.
 pub const FIRST_START_VOLUME: &str = "first-start";
+/// PVC annotation that names the Kubernetes node on which the workload's own pod last mounted the PVC.
+pub const MACHINE: &str = "mycelium.network/machine";

@@ -30,8 +30,6 @@ pub(crate) const REPLICA: &str = "mycelium.network/replica";
 pub(crate) const COMPONENT: &str = "app.kubernetes.io/component";
 pub(crate) const INSTANCE: &str = "app.kubernetes.io/instance";
 
-/// PVC annotation: the Kubernetes node that last mounted the PVC.
-pub(crate) const MACHINE: &str = "mycelium.network/machine";
 /// PVC annotation: the Kubernetes node on which the program last ran, present until the program has run on [`MACHINE`].
 /// Empty if the program has never used this PVC.
 pub(crate) const LAST_RUN_ON: &str = "mycelium.network/last-run-on";

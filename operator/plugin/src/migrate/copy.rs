@@ -16,6 +16,7 @@ use std::process::Stdio;
 use std::thread;
 
 use anyhow::{Context as _, Result, ensure};
+use crds::v1alpha1::annotations::{FIRST_START, MACHINE};
 use crds::v1alpha1::source::{HOME, WORK_TREE};
 use k8s_openapi::api::core::v1::{Container, PersistentVolumeClaim};
 
@@ -209,7 +210,10 @@ fn source(from: Option<&Path>, input: &mut impl BufRead) -> Result<Option<PathBu
 /// than those on the old host, or would mix with them.
 fn refuse_used_volume(target: &Target, name: &str) -> Result<(), CopyError> {
     let claim: PersistentVolumeClaim = target.kubectl.get(&["persistentvolumeclaim", name])?;
-    if claim.metadata.creation_timestamp < target.workload.metadata.creation_timestamp {
+    // An import that was deleted and applied again has left a PVC on which no pod has run. `adopt` always starts anew.
+    let has_run = claim.metadata.annotations.as_ref().is_some_and(|all| all.contains_key(MACHINE));
+    let may_be_used = has_run || target.workload.annotation(FIRST_START).is_some();
+    if may_be_used && claim.metadata.creation_timestamp < target.workload.metadata.creation_timestamp {
         return Err(CopyError::UsedVolume(name.into()));
     }
     Ok(())
