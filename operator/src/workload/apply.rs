@@ -333,7 +333,7 @@ async fn delete_ended_pod(
         return Ok(());
     }
 
-    Box::pin(last_lines::keep(ctx, workload, live, &outcome.lifecycle)).await;
+    Box::pin(last_lines::keep(ctx, workload, &observed.records, live, &outcome.lifecycle)).await;
     ctx.writer().delete_pod(live).await?;
     outcome.messages.push(EventMessage::normal(POD_DELETED, format!("deleted pod {}: {why}", live.name_any())));
     Ok(())
@@ -440,7 +440,7 @@ async fn disrupt(
     }
 
     if cause.follows_a_fault() {
-        Box::pin(last_lines::keep(ctx, workload, live, &outcome.lifecycle)).await;
+        Box::pin(last_lines::keep(ctx, workload, &observed.records, live, &outcome.lifecycle)).await;
     }
     ctx.writer().delete_pod(live).await?;
     let why = explain_deletion(workload, cause);

@@ -9,7 +9,7 @@ use crds::v1alpha1::files::{logs_key, logs_secret};
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::{ContainerStatus, Pod, Secret};
 use kube::ResourceExt as _;
-use kube::api::{Api, LogParams, Patch};
+use kube::api::{Api, LogParams, ObjectMeta, Patch};
 use tokio::time::timeout;
 
 use crate::cluster::writes;
@@ -18,6 +18,7 @@ use crate::lifecycle::Report;
 use crate::model::workload::Workload;
 use crate::model::{labels, pod_health};
 use crate::resources::owned_meta;
+use crate::workload::observe::Records;
 
 /// The type of the Secret.
 const TYPE: &str = "mycelium.network/last-lines";
@@ -34,9 +35,12 @@ const TIME_MAX: Duration = Duration::from_secs(20);
 
 /// Saves the end of the pod's log under the revision in `report`. A failure is only logged, so that the pod is still
 /// deleted.
-pub(super) async fn keep(ctx: &Context, workload: &Workload, pod: &Pod, report: &Report) {
+pub(super) async fn keep(ctx: &Context, workload: &Workload, records: &Records, pod: &Pod, report: &Report) {
     let Some(revision) = report.revision else { return };
-    match timeout(TIME_MAX, store(ctx, workload, pod, report, revision)).await {
+    // Like the history that refers to them, the lines last as long as the volumes.
+    let mut metadata = owned_meta(workload, logs_secret(&workload.key.object_name()));
+    metadata.owner_references = Some(records.owners(workload));
+    match timeout(TIME_MAX, store(ctx, workload, metadata, pod, report, revision)).await {
         Ok(Ok(())) => {}
         Ok(Err(error)) => tracing::warn!(%error, "cannot keep the last lines of the pod"),
         Err(_) => tracing::warn!("the last lines of the pod have not arrived in time"),
@@ -48,7 +52,14 @@ pub(super) async fn keep(ctx: &Context, workload: &Workload, pod: &Pod, report: 
 /// 1. Read the last lines of one container. Stop if there are none.
 /// 2. Drop the stored logs of revisions that are no longer in the history.
 /// 3. Store the lines under `revision`.
-async fn store(ctx: &Context, workload: &Workload, pod: &Pod, report: &Report, revision: u32) -> kube::Result<()> {
+async fn store(
+    ctx: &Context,
+    workload: &Workload,
+    metadata: ObjectMeta,
+    pod: &Pod,
+    report: &Report,
+    revision: u32,
+) -> kube::Result<()> {
     let (container, previous) = choose_container(workload, pod);
     let params =
         LogParams { container, previous, tail_lines: Some(LINES), limit_bytes: Some(READ_BYTES_MAX), ..<_>::default() };
@@ -68,12 +79,7 @@ async fn store(ctx: &Context, workload: &Workload, pod: &Pod, report: &Report, r
     let mut data = stored.and_then(|secret| secret.data).unwrap_or_default();
     data.retain(|key, _| report.history.iter().any(|entry| logs_key(entry.revision) == *key));
     data.insert(logs_key(revision), ByteString(log));
-    let secret = Secret {
-        metadata: owned_meta(workload, name.clone()),
-        type_: Some(TYPE.into()),
-        data: Some(data),
-        ..<_>::default()
-    };
+    let secret = Secret { metadata, type_: Some(TYPE.into()), data: Some(data), ..<_>::default() };
     secrets.patch(&name, &writes::params(labels::FIELD_MANAGER), &Patch::Apply(secret)).await.map(drop)
 }
 
