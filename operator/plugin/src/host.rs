@@ -26,10 +26,9 @@ pub(crate) fn home() -> Result<PathBuf> {
 
 /// Returns `USER@HOST`, which tells other users who has taken a hold.
 pub(crate) fn user_at_host() -> String {
-    let user = env::var("USER").or_else(|_| env::var("LOGNAME"));
-    let user = user.unwrap_or_else(|_| rustix::process::geteuid().as_raw().to_string());
+    let user = run(Command::new("id").arg("-un")).unwrap_or_default();
     let host = run(Command::new("uname").arg("-n")).unwrap_or_default();
-    format!("{user}@{}", host.trim())
+    format!("{}@{}", user.trim(), host.trim())
 }
 
 /// Runs a program and returns its output. On failure, the error contains the program's message.

@@ -93,6 +93,9 @@ pub(crate) fn replace(
         if is_intact && taken.release(control, |_| ()).is_ok() {
             return Err(error);
         }
+        if control.read_holds().is_ok_and(|record| record.holds.get(HoldReason::Restoring).is_none()) {
+            return Err(error.context(format!("another command has ended the restore of {name}")));
+        }
         return Err(error.context(format!("{name} stays stopped until you repeat the restore")));
     }
 

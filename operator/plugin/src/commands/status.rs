@@ -8,6 +8,7 @@ use std::io::{self, IsTerminal as _};
 use std::process::ExitCode;
 
 use anyhow::Result;
+use crds::v1alpha1::conditions::HELD;
 use jiff::Timestamp;
 
 use self::table::Width;
@@ -76,6 +77,12 @@ pub(crate) fn run(kubectl: &Kubectl, args: &Args) -> Result<ExitCode> {
             let tables = [&validators, &miners].into_iter().filter(|rows| !rows.is_empty());
             let tables: Vec<_> = tables.map(|rows| table::text(rows, width, args.all_namespaces)).collect();
             output::print(&tables.join("\n"))?;
+            for workload in workloads.iter().filter(|workload| !workload.status.holds.is_empty()) {
+                let place = if args.all_namespaces { format!("{}/", workload.namespace()) } else { String::new() };
+                if let Some(held) = workload.condition(HELD) {
+                    output::note(&output::line(&format!("{place}{}", held.message)));
+                }
+            }
             if args.name.is_some() {
                 output::note(&format!("For details, run `kubectl mycelium why {}`.", workloads[0].reference()));
                 return Ok(ExitCode::SUCCESS);

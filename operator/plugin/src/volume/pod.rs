@@ -107,7 +107,16 @@ impl VolumePod {
     /// command's standard error.
     pub(crate) fn state_at(&self, volume: usize, args: &[&str], input: Option<Stdio>, result: Stdio) -> Result<String> {
         let args = [&["state"], args, &["--dir", DIRECTORY]].concat();
-        exec_in(&self.kubectl, (&self.name, &container_name(volume)), &args, input, result)
+        let ended = exec_in(&self.kubectl, (&self.name, &container_name(volume)), &args, input, result);
+        if ended.is_err() && self.is_deleted() {
+            bail!("the temporary pod was deleted, probably by another backup or restore of {}: try again", self.owner);
+        }
+        ended
+    }
+
+    fn is_deleted(&self) -> bool {
+        let found = self.kubectl.find::<Pod>(&format!("pod/{}", self.name));
+        found.is_ok_and(|pod| pod.is_none_or(|pod| pod.metadata.deletion_timestamp.is_some()))
     }
 
     /// Streams a volume into an archive, and checks the result.

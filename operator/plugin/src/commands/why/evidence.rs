@@ -48,6 +48,10 @@ impl Evidence {
         let mut evidence = Self::default();
         let Some(pod) = workload.pod() else { return evidence };
         evidence.pod = evidence.keep("pod", kubectl.get(&[&format!("pod/{pod}")]));
+        // The sidecar of a held pod may not be running, and has nothing to add.
+        if !workload.status.holds.is_empty() {
+            return evidence;
+        }
         evidence.sidecar = evidence.keep("sidecar", workload.ask_sidecar(kubectl, &["status"]));
         if evidence.sidecar.is_some() {
             let list: Option<SubmissionsBody> =

@@ -10,8 +10,10 @@ use jiff::Timestamp;
 use serde_json::Value;
 
 use super::evidence::{Evidence, STATUS_OUTDATED};
+use crate::cluster::control::Control as _;
 use crate::cluster::kubectl::Kubectl;
 use crate::cluster::state_gate;
+use crate::cluster::target::Target;
 use crate::cluster::workload::Workload;
 use crate::install::k3s;
 use crate::output::shell;
@@ -52,7 +54,8 @@ pub(super) fn command(kubectl: &Kubectl, workload: &Workload, evidence: &Evidenc
         with_flags(&evidence.log_args(pod, Timestamp::now()).iter().map(String::as_str).collect::<Vec<_>>())
     };
 
-    if let Some(command) = for_hold(workload, problem, with_flags).or_else(|| on_kube_node(workload, problem)) {
+    if let Some(command) = for_hold(kubectl, workload, problem, with_flags).or_else(|| on_kube_node(workload, problem))
+    {
         return command;
     }
     match (cause(workload, problem), workload.pod()) {
@@ -159,7 +162,12 @@ fn on_kube_node(workload: &Workload, problem: &Problem) -> Option<String> {
 }
 
 /// Returns the command that ends a hold.
-fn for_hold(workload: &Workload, problem: &Problem, with_flags: impl Fn(&[&str]) -> String) -> Option<String> {
+fn for_hold(
+    kubectl: &Kubectl,
+    workload: &Workload,
+    problem: &Problem,
+    with_flags: impl Fn(&[&str]) -> String,
+) -> Option<String> {
     let name = workload.reference();
     let hold = workload.status.holds.iter().find(|hold| hold.reason.name() == problem.reason)?;
     let (words, comment): (&[&str], _) = match hold.reason {
@@ -174,15 +182,21 @@ fn for_hold(workload: &Workload, problem: &Problem, with_flags: impl Fn(&[&str])
             " # then stop the old process, and run `copy` and `start`. If `copy` has finished, only run `start`",
         ),
         HoldReason::MigrationReverted => (&["adopt"], " # lists what can be migrated"),
-        HoldReason::Restoring => {
-            (&["restore", "state", &name, "ARCHIVE", "--replace"], " # if it was `restore all`, repeat that instead")
+        HoldReason::Restoring if is_restore_all(kubectl, workload) => {
+            (&["restore", "all", "DIRECTORY", &name], " # with the flags of the interrupted command")
         }
+        HoldReason::Restoring => (&["restore", "state", &name, "ARCHIVE", "--replace"], ""),
         HoldReason::RestoreUnconfirmed | HoldReason::RestoringStore => {
             (&["restore", "all", "DIRECTORY", &name, "--old-server-is-off"], " # once no other server runs it")
         }
         HoldReason::BackingUp => (&["status", &name], " # it starts when the backup ends"),
     };
     Some(with_flags(&[&["mycelium"], words].concat()) + comment)
+}
+
+fn is_restore_all(kubectl: &Kubectl, workload: &Workload) -> bool {
+    let record = Target::of(kubectl, workload.clone()).read_holds().unwrap_or_default();
+    record.holds.get(HoldReason::Restoring).is_some_and(|hold| hold.is_restore_all)
 }
 
 /// Returns the `helm upgrade` command that changes the chain endpoints, or `None` if they are set in a Network that
