@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use anyhow::Result;
-use clap::{Arg, Command, FromArgMatches as _};
+use clap::{Arg, ArgAction, Command, FromArgMatches as _};
 
 use crate::cluster::kubectl::Kubectl;
 use crate::cluster::workload::Workload;
@@ -72,7 +72,10 @@ fn candidates(root: &Command, before: &[String], typed: &str) -> Option<Vec<Stri
         let name = |one: &Command| described(one.get_name().into(), one.get_about().map(ToString::to_string));
         return Some(command.get_subcommands().map(name).collect());
     }
-    let Some(arg) = awaited.or_else(|| command.get_positionals().nth(positionals)) else { return Some(Vec::new()) };
+    let repeated = command.get_positionals().last().filter(|arg| matches!(arg.get_action(), ArgAction::Append));
+    let Some(arg) = awaited.or(command.get_positionals().nth(positionals)).or(repeated) else {
+        return Some(Vec::new());
+    };
     values(arg, &kubectl_of(root, &before[..before.len() - usize::from(awaited.is_some())]))
 }
 

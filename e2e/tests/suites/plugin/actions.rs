@@ -4,6 +4,7 @@ pub(crate) mod holds;
 mod long;
 pub(crate) mod paused;
 mod report;
+mod several;
 
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;

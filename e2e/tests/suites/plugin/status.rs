@@ -83,12 +83,13 @@ fn kubectl_completes_commands_flags_and_names() -> Result<()> {
     for name in ["kubectl-mycelium", "kubectl_complete-mycelium"] {
         symlink(plugin(), folder.path().join(name))?;
     }
-    let cases: [(&[&str], &[&str]); 6] = [
+    let cases: [(&[&str], &[&str]); 7] = [
         (&["wh"], &["why"]),
         (&["status", "--all"], &["--all-namespaces"]),
         (&["status", "-o", ""], &["json", "yaml", "wide"]),
         (&["why", "-n", "quicks"], &[NAMESPACE]),
         (&["why", "-n", NAMESPACE, "val-s"], &["val-sn2", "val-sn3"]),
+        (&["stop", "-n", NAMESPACE, "val-1", "val-s"], &["val-sn2", "val-sn3"]),
         (&["--namespace=quickstart", "why", "miner-s"], &["miner-sn2", "miner-sn3"]),
     ];
     for (words, expected) in cases {

@@ -61,6 +61,11 @@ impl Workload {
         if workloads.len() > 1 {
             bail!("a Validator and a Miner have the name `{name}`: use validator/{name} or miner/{name}");
         }
+        if workloads.is_empty() && text == "all" {
+            bail!(
+                "nothing is named `all`: pass --all to `restart`, `stop`, `start` or `update`, and no name to `status` or `logs`"
+            );
+        }
         workloads.pop().ok_or_else(|| {
             anyhow!("`{text}` is not in this namespace: `kubectl mycelium status -A` lists all validators and miners, and -n selects a namespace")
         })

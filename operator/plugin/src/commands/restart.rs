@@ -5,21 +5,22 @@ use crds::v1alpha1::annotations::{CLEAN, RESTART};
 use crds::v1alpha1::conditions::UP_TO_DATE;
 
 use crate::cluster::kubectl::Kubectl;
+use crate::cluster::selection::{Selection, why_not_running};
 use crate::cluster::target::Target;
 use crate::cluster::wait::Wait;
 use crate::view::files;
 
 /// Restart a validator or miner as soon as it is safe.
 ///
-/// The operator replaces the pod. Validators in the same group restart one at a time, so that the group keeps its
-/// quorum.
+/// The operator replaces the pod. If you restart several validators or miners of one Network, they take turns.
 #[derive(clap::Args)]
 #[command(after_help = "Examples:
   kubectl mycelium restart val-1
-  kubectl mycelium restart miner/gpu-3 --now")]
+  kubectl mycelium restart miner/gpu-3 --now
+  kubectl mycelium restart --all")]
 pub(crate) struct Args {
-    /// Validator or miner, as NAME, validator/NAME or miner/NAME.
-    name: String,
+    #[command(flatten)]
+    selection: Selection,
     /// Delete the pod immediately, without waiting for other validators or miners.
     #[arg(long)]
     now: bool,
@@ -32,7 +33,11 @@ pub(crate) struct Args {
 }
 
 pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
-    let target = Target::find_managed(kubectl, &args.name)?;
+    args.selection.run(kubectl, "restart", why_not_running, |name| restart(kubectl, name, args))
+}
+
+fn restart(kubectl: &Kubectl, name: &str, args: &Args) -> Result<()> {
+    let target = Target::find_managed(kubectl, name)?;
     files::check_clean(&target, args.clean)?;
     if args.now {
         target.pod()?;

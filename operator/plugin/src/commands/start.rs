@@ -6,10 +6,12 @@ use crds::v1alpha1::hold::HoldReason;
 
 use crate::backup::restore_state;
 use crate::cluster::kubectl::Kubectl;
+use crate::cluster::selection::Selection;
 use crate::cluster::start::{self, Started};
 use crate::cluster::suspension;
 use crate::cluster::target::Target;
 use crate::cluster::wait::Wait;
+use crate::cluster::workload::Workload;
 use crate::migrate::first_start::refuse_taken_ports;
 use crate::output;
 
@@ -22,20 +24,30 @@ use crate::output;
 /// Before the first start after `import`, stop the old process and transfer its data with `copy`.
 #[derive(clap::Args)]
 #[command(after_help = "Examples:
-  kubectl mycelium start val-1")]
+  kubectl mycelium start val-1
+  kubectl mycelium start --all")]
 pub(crate) struct Args {
-    /// Validator or miner, as NAME, validator/NAME or miner/NAME.
-    name: String,
+    #[command(flatten)]
+    selection: Selection,
     /// Start even if `stop` did not suspend it, or a restore is unfinished. For a first start, start even if no data
     /// was copied, a copy is incomplete, or another process is listening on one of the pod's ports.
-    #[arg(long)]
+    #[arg(long, conflicts_with = "all")]
     force: bool,
     #[command(flatten)]
     wait: Wait,
 }
 
 pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
-    let mut target = Target::find(kubectl, &args.name)?;
+    args.selection.run(kubectl, "start", skip, |name| start(kubectl, name, args))
+}
+
+/// Limits `--all` to undoing `stop`. Any other start confirms that no second copy is running, which takes a name.
+fn skip(workload: &Workload) -> Option<&'static str> {
+    if suspension::is_only_stopped(workload) { None } else { Some("it was not stopped with `stop`") }
+}
+
+fn start(kubectl: &Kubectl, name: &str, args: &Args) -> Result<()> {
+    let mut target = Target::find(kubectl, name)?;
     // `stop` works with every operator, so undoing it must work too.
     if !suspension::is_only_stopped(&target.workload) {
         target = target.until_holds_are_known(&args.wait.timeout)?;

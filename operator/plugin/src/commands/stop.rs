@@ -3,6 +3,7 @@
 use anyhow::Result;
 
 use crate::cluster::kubectl::Kubectl;
+use crate::cluster::selection::Selection;
 use crate::cluster::suspension::{self, Suspension};
 use crate::cluster::target::Target;
 use crate::cluster::wait::Wait;
@@ -15,17 +16,21 @@ use crate::cluster::wait::Wait;
 /// Only `start` undoes this command, even if a backup, a restore or `adopt` is running.
 #[derive(clap::Args)]
 #[command(after_help = "Examples:
-  kubectl mycelium stop val-1
-  kubectl mycelium start val-1")]
+  kubectl mycelium stop val-1 val-2
+  kubectl mycelium stop --all")]
 pub(crate) struct Args {
-    /// Validator or miner, as NAME, validator/NAME or miner/NAME.
-    name: String,
+    #[command(flatten)]
+    selection: Selection,
     #[command(flatten)]
     wait: Wait,
 }
 
 pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
-    let target = Target::find(kubectl, &args.name)?;
+    args.selection.run(kubectl, "stop", |_| None, |name| stop(kubectl, name, args))
+}
+
+fn stop(kubectl: &Kubectl, name: &str, args: &Args) -> Result<()> {
+    let target = Target::find(kubectl, name)?;
     target.check_not_paused()?;
     let result = match suspension::stop(&target)? {
         None => "stopped",

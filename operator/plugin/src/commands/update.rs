@@ -5,8 +5,10 @@ use crds::v1alpha1::annotations::UPDATE_NOW;
 use crds::v1alpha1::conditions::{IMAGE_CURRENT, reason};
 
 use crate::cluster::kubectl::Kubectl;
+use crate::cluster::selection::{Selection, why_not_running};
 use crate::cluster::target::{Target, annotation, fingerprint, images};
 use crate::cluster::wait::{Progress, UPDATE_TIMEOUT, Wait};
+use crate::cluster::workload::Workload;
 
 /// Install the latest release immediately.
 ///
@@ -16,16 +18,28 @@ use crate::cluster::wait::{Progress, UPDATE_TIMEOUT, Wait};
 /// spec.updates.requireApproval still applies. The new pod goes on trial, and is rolled back if it fails.
 #[derive(clap::Args)]
 #[command(mut_arg("timeout", |arg| arg.default_value(UPDATE_TIMEOUT)), after_help = "Examples:
-  kubectl mycelium update val-1")]
+  kubectl mycelium update val-1
+  kubectl mycelium update --all")]
 pub(crate) struct Args {
-    /// Validator or miner, as NAME, validator/NAME or miner/NAME.
-    name: String,
+    #[command(flatten)]
+    selection: Selection,
     #[command(flatten)]
     wait: Wait,
 }
 
 pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
-    let target = Target::find_managed(kubectl, &args.name)?;
+    args.selection.run(kubectl, "update", skip, |name| update(kubectl, name, args))
+}
+
+fn skip(workload: &Workload) -> Option<&'static str> {
+    if !workload.spec["updates"].is_object() {
+        return Some("auto-updates are not enabled");
+    }
+    why_not_running(workload)
+}
+
+fn update(kubectl: &Kubectl, name: &str, args: &Args) -> Result<()> {
+    let target = Target::find_managed(kubectl, name)?;
     let name = target.workload.reference();
     ensure!(
         target.workload.spec["updates"].is_object(),

@@ -1,0 +1,89 @@
+//! Runs a command for several workloads, which the user names or selects with `--all`.
+//!
+//! All requests are made at once, because the operator decides which pods may stop at the same time, and a group of
+//! validators may need several members to become ready.
+
+use anyhow::{Result, ensure};
+
+use super::kubectl::Kubectl;
+use super::parallel;
+use super::workload::Workload;
+use crate::{host, output};
+
+#[derive(clap::Args)]
+pub(crate) struct Selection {
+    /// Validators or miners, each as NAME, validator/NAME or miner/NAME.
+    #[arg(value_name = "NAME", required_unless_present = "all")]
+    names: Vec<String>,
+    /// Select all validators and miners in the namespace to which the command applies. Lists them, and asks first.
+    #[arg(long, conflicts_with = "names")]
+    all: bool,
+    /// Do not ask for confirmation.
+    #[arg(short, long)]
+    yes: bool,
+}
+
+impl Selection {
+    /// Runs `action` with the name of each selected workload, and continues after a failure. For `--all`, `skip` returns
+    /// why the command `verb` does not apply to a workload.
+    pub(crate) fn run(
+        &self,
+        kubectl: &Kubectl,
+        verb: &str,
+        skip: impl Fn(&Workload) -> Option<&'static str>,
+        action: impl Fn(&str) -> Result<()> + Sync,
+    ) -> Result<()> {
+        if let [name] = &self.names[..] {
+            return action(name);
+        }
+        let names = if self.all { self.confirm_all(kubectl, verb, skip)? } else { self.names.clone() };
+        let results = parallel::map(&names, |name| {
+            action(name).inspect_err(|error| output::note(&format!("error: {name}: {error:#}")))
+        });
+        let failed: Vec<&str> =
+            names.iter().zip(results).filter(|(_, result)| result.is_err()).map(|(name, _)| name.as_str()).collect();
+        ensure!(
+            failed.is_empty(),
+            "`{verb}` has failed for {} of {}: {}",
+            failed.len(),
+            names.len(),
+            failed.join(", ")
+        );
+        Ok(())
+    }
+
+    fn confirm_all(
+        &self,
+        kubectl: &Kubectl,
+        verb: &str,
+        skip: impl Fn(&Workload) -> Option<&'static str>,
+    ) -> Result<Vec<String>> {
+        let workloads = Workload::list(kubectl, false)?;
+        ensure!(!workloads.is_empty(), "no validators or miners found in this namespace: -n selects another");
+        let (mut names, mut rows) = (Vec::new(), vec![vec!["NAME".to_owned(), "ACTION".to_owned()]]);
+        for workload in &workloads {
+            if let Some(reason) = skip(workload) {
+                rows.push(vec![workload.reference(), format!("none: {reason}")]);
+            } else {
+                rows.push(vec![workload.reference(), verb.to_owned()]);
+                names.push(workload.reference());
+            }
+        }
+        output::note(&output::table(&rows).join("\n"));
+        if !names.is_empty() {
+            host::confirm(self.yes)?;
+        }
+        Ok(names)
+    }
+}
+
+/// Returns why a workload has no pod to replace, if that is intended.
+pub(crate) fn why_not_running(workload: &Workload) -> Option<&'static str> {
+    if workload.is_suspended() {
+        return Some("it is stopped");
+    }
+    if !workload.status.holds.is_empty() {
+        return Some("a backup, restore or migration holds it");
+    }
+    None
+}
