@@ -5,6 +5,7 @@ mod adopt;
 mod dashboard;
 mod import;
 mod status;
+mod top;
 mod why;
 
 pub(crate) use crate::world::mycelium;

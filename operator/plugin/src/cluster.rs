@@ -19,5 +19,6 @@ pub(crate) mod state_gate;
 pub(crate) mod storage;
 pub(crate) mod suspension;
 pub(crate) mod target;
+pub(crate) mod usage;
 pub(crate) mod wait;
 pub(crate) mod workload;

@@ -24,6 +24,7 @@ mod retry;
 mod start;
 mod status;
 mod stop;
+mod top;
 mod undo;
 mod update;
 mod why;
@@ -41,6 +42,7 @@ pub(crate) enum Command {
     Adopt(Box<adopt::Args>),
     Import(Box<import::Args>),
     Status(status::Args),
+    Top(top::Args),
     Why(why::Args),
     Logs(logs::Args),
     Doctor(doctor::Args),
@@ -73,6 +75,7 @@ pub(crate) fn run(kubectl: &Kubectl, command: &Command) -> Result<ExitCode> {
         Command::Adopt(args) => adopt::run(kubectl, args),
         Command::Import(args) => import::run(kubectl, args),
         Command::Status(args) => status::run(kubectl, args),
+        Command::Top(args) => succeeded(top::run(kubectl, args)),
         Command::Why(args) => why::run(kubectl, args),
         Command::Logs(args) => logs::run(kubectl, args),
         Command::Doctor(args) => doctor::run(kubectl, args),

@@ -24,7 +24,7 @@ pub(crate) mod heading {
 const GROUPS: &[(&str, &[&str])] = &[
     ("Setup", &["install", "notify"]),
     ("Migration", &["adopt", "import", "prepare", "copy"]),
-    ("Monitoring", &["status", "logs", "dashboard"]),
+    ("Monitoring", &["status", "top", "logs", "dashboard"]),
     ("Troubleshooting", &["why", "doctor", "acknowledge", "report"]),
     ("Update", &["update", "approve", "history", "undo", "retry"]),
     ("Maintenance", &["stop", "start", "restart", "move", "backup", "restore"]),

@@ -9,6 +9,7 @@ use rustix::fs::StatVfs;
 use serde_json::Value;
 pub(crate) use sidecar_data::format_size as size;
 
+use crate::cluster::kube_node::ask_kubelet;
 use crate::cluster::kubectl::Kubectl;
 
 pub(crate) const GIB: u64 = 1 << 30;
@@ -27,10 +28,7 @@ pub(crate) struct Disk {
 impl Disk {
     /// Asks the kubelet about its disk. Returns `None` if the user lacks permission or the kubelet does not answer.
     pub(crate) fn of_kube_node(kubectl: &Kubectl, kube_node: &str) -> Option<Self> {
-        let get = |path: &str| {
-            let url = format!("--raw=/api/v1/nodes/{kube_node}/proxy/{path}");
-            serde_json::from_str::<Value>(&kubectl.run(&["get", &url, "--request-timeout=10s"]).ok()?).ok()
-        };
+        let get = |path: &str| ask_kubelet::<Value>(kubectl, kube_node, path).ok();
         Self::parse(&get("stats/summary")?, &get("configz")?)
     }
 

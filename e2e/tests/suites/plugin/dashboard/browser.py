@@ -110,6 +110,7 @@ def validator(page: Page, _namespace: str, folder: Path) -> None:
         expect(page.locator("#weights .miner title")).to_have_text([re.compile(miner) for miner in miners])
         expect(page.locator("#week .series.vtrust")).to_have_attribute("d", re.compile("L"))
         expect(page.locator("#log pre")).to_contain_text("weights")
+        expect(page.locator(".facts")).to_contain_text(re.compile(r"CPU\d+%Memory\d+ MiB"))
         fits_a_phone(page)
 
         # Many tabs cost no more than one, and the other nodes cost nothing.

@@ -13,6 +13,8 @@ use super::cache::{Cache, Reading};
 use crate::cluster::kubectl::{Kubectl, List};
 use crate::cluster::logs;
 use crate::cluster::operator;
+use crate::cluster::target::kube_node;
+use crate::cluster::usage::{Load, Statistics};
 use crate::cluster::workload::Workload;
 use crate::output::shell;
 use crate::view::plot::Plot;
@@ -22,8 +24,8 @@ use crate::view::summary::Summary;
 /// The minimum interval between reads of the workload list. It is shorter than the page's polling interval of five
 /// seconds, so that each request gets a fresh list.
 const LIST_INTERVAL: Duration = Duration::from_secs(4);
-/// The minimum interval between reads of a workload's events, submissions, group and log, and of the operator's Lease.
-/// It is about one block, and these reads do not query the chain.
+/// The minimum interval between reads of a workload's events, submissions, group, log and load, and of the operator's
+/// Lease. It is about one block, and these reads do not query the chain.
 const DETAIL_INTERVAL: Duration = Duration::from_secs(12);
 /// The minimum interval between reads of the weight plots. It is long because weights come from the rate-limited chain
 /// endpoint, and the consensus only changes once per epoch.
@@ -50,6 +52,7 @@ struct Details {
     group: Arc<Cache<Value>>,
     plots: Arc<Cache<Vec<Plot>>>,
     log: Arc<Cache<Vec<String>>>,
+    load: Arc<Cache<Load>>,
 }
 
 impl Cluster {
@@ -103,17 +106,19 @@ impl Cluster {
             group: Cache::new(DETAIL_INTERVAL),
             plots: Cache::new(PLOT_INTERVAL),
             log: Cache::new(DETAIL_INTERVAL),
+            load: Cache::new(DETAIL_INTERVAL),
         };
         let details = self.details.lock().await.entry(workload.metadata.uid.clone()).or_insert_with(new).clone();
         let source =
             Arc::new(Source { kubectl: self.kubectl.in_namespace(workload.namespace()), workload: workload.clone() });
         let is_validator = workload.is_validator();
-        let (events, submissions, group, plots, log) = tokio::join!(
+        let (events, submissions, group, plots, log, load) = tokio::join!(
             source.read(true, &details.events, Source::events),
             source.read(true, &details.submissions, |source| source.sidecar("submissions")),
             source.read(is_validator, &details.group, |source| source.sidecar("consensus")),
             source.read(is_validator, &details.plots, |source| Plot::read(&source.kubectl, &source.workload)),
             source.read(true, &details.log, |source| logs::last(&source.kubectl, &source.workload, LOG_LINES)),
+            source.read(workload.pod().is_some(), &details.load, Source::load),
         );
 
         // A hotkey can run on many subnets, so it only identifies a validator within one Network.
@@ -133,6 +138,7 @@ impl Cluster {
             "group": group,
             "plots": plots,
             "log": log,
+            "load": load,
             "epochs": workload.status.epochs(),
             "requests": Requests::of(workload, Timestamp::now()),
         })
@@ -164,6 +170,11 @@ impl Source {
         let uid = self.workload.metadata.uid.as_deref().unwrap_or_default();
         let selector = format!("--field-selector=involvedObject.uid={uid}");
         Ok(self.kubectl.get::<List<Value>>(&["events", &selector])?.items)
+    }
+
+    fn load(&self) -> Result<Load> {
+        let pod = self.kubectl.get(&["pod", self.workload.pod().unwrap_or_default()])?;
+        Ok(Statistics::read(&self.kubectl, kube_node(&pod))?.load(&pod))
     }
 
     fn sidecar(&self, command: &str) -> Result<Value> {

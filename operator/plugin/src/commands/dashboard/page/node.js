@@ -30,7 +30,7 @@ export function nodeView({ fleet, now }, path, node, width) {
   const stake = neuron && `${Number(neuron.stake).toLocaleString("en", { maximumFractionDigits: 0 })} α`;
   // With spaces, a long name wraps between its words.
   const Phase = row.phase?.replace(/\B[A-Z]/g, (letter) => ` ${letter.toLowerCase()}`);
-  const facts = { Subnet, UID: row.uid, ...ofKind, Stake: stake, Active, Phase, Uptime: row.uptimeSeconds == null ? null : duration(row.uptimeSeconds) };
+  const facts = { Subnet, UID: row.uid, ...ofKind, Stake: stake, Active, Phase, Uptime: row.uptimeSeconds == null ? null : duration(row.uptimeSeconds), ...load(node) };
   return h(
     "div.node",
     { "data-key": path },
@@ -41,6 +41,13 @@ export function nodeView({ fleet, now }, path, node, width) {
     h("dl.card.facts", Object.entries(facts).map(([name, value]) => h("div", h("dt", name), h("dd", value ?? "–")))),
     node ? cards(node, row.kind === "Miner", now, width) : h("p.empty", "Loading…"),
   );
+}
+
+function load(node) {
+  const { cpuCores, memoryBytes } = node?.load?.data ?? {};
+  const mib = memoryBytes / 2 ** 20;
+  const memory = mib < 1024 ? `${Math.floor(mib)} MiB` : `${(mib / 1024).toFixed(1)} GiB`;
+  return { CPU: cpuCores?.toLocaleString("en", { style: "percent" }), Memory: memoryBytes && memory };
 }
 
 function cards(node, isMiner, now, width) {
