@@ -41,8 +41,11 @@ pub(crate) enum Command {
     #[command(alias = "migrate")]
     Adopt(Box<adopt::Args>),
     Import(Box<import::Args>),
+    #[command(aliases = ["list", "ls", "ps"])]
     Status(status::Args),
+    #[command(aliases = ["monit", "stats"])]
     Top(top::Args),
+    #[command(alias = "describe")]
     Why(why::Args),
     Logs(logs::Args),
     Doctor(doctor::Args),

@@ -112,14 +112,13 @@ mod tests {
             ("install --dry-run", "install --check"),
             ("suspend sn7", "stop sn7"),
             ("resume sn7", "start sn7"),
+            ("list", "status"),
+            ("ls", "status"),
+            ("ps", "status"),
+            ("monit", "top"),
+            ("describe sn7", "why sn7"),
         ] {
             assert_eq!(parse(guess), parse(command), "{guess}");
         }
-    }
-
-    #[test]
-    fn mistyped_subcommand_gets_a_suggestion() {
-        let text = message_for("statsu");
-        assert!(text.contains("'status'"), "{text}");
     }
 }

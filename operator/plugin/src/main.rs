@@ -8,6 +8,7 @@ mod backup;
 mod cluster;
 mod commands;
 mod complete;
+mod guesses;
 mod help;
 mod host;
 mod install;
@@ -44,6 +45,7 @@ fn run(Args { kubectl, command }: Args) -> Result<ExitCode> {
 fn parse() -> Args {
     let matches = help::with_command_groups(Args::command()).try_get_matches();
     matches.and_then(|matches| Args::from_arg_matches(&matches)).unwrap_or_else(|error| {
+        let error = guesses::with_hint(error);
         // Usage errors exit with code 1, as in kubectl.
         error.print().ok();
         std::process::exit(error.use_stderr().into())
