@@ -168,12 +168,12 @@ fn text(workload: &Workload, answer: &Answer, now: Timestamp) -> Result<String> 
 
 fn verdict(summary: &Summary) -> String {
     let Some(problem) = &summary.problem else {
-        return match (summary.weights_age_seconds, &summary.vtrust, summary.alpha_per_day) {
+        return match (summary.weights_age_seconds, summary.vtrust, summary.alpha_per_day) {
             _ if summary.phase == Some(Phase::OnTrial) => {
                 "is on trial: the new pod has not yet shown that it works".into()
             }
             (Some(age), Some(vtrust), _) => {
-                format!("works: it set weights {} ago, and its vtrust is {vtrust}", output::duration(age))
+                format!("works: it set weights {} ago, and its vtrust is {vtrust:.4}", output::duration(age))
             }
             (_, _, Some(alpha)) => format!("works: it earns {alpha:.2} alpha a day"),
             _ => "works".into(),

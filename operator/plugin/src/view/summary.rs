@@ -22,7 +22,7 @@ pub(crate) struct Summary {
     pub(crate) weights_age_seconds: Option<u64>,
     /// Time until the chain ignores the last weights. Negative if it already does.
     pub(crate) cutoff_seconds: Option<i64>,
-    pub(crate) vtrust: Option<String>,
+    pub(crate) vtrust: Option<f64>,
     /// Time since a miner last answered a validator. Only known if the requests pass through the sidecar's axon gate.
     pub(crate) answer_age_seconds: Option<u64>,
     /// The miner's rank among the paid miners. `paid_miners` is their number.
@@ -105,7 +105,7 @@ impl Summary {
             health: problems::health(&problems),
             weights_age_seconds: age.map(|(seconds, _)| seconds),
             cutoff_seconds: cutoff_seconds(),
-            vtrust: validator.map(|neuron| neuron.vtrust.clone()),
+            vtrust: validator.and_then(|neuron| neuron.vtrust.parse().ok()),
             active_replica: status.replicas.iter().find(|one| one.role == "active").map(|one| one.replica),
             machine: status.pod.as_ref().and_then(|pod| pod.node.clone()),
             problem: problems.into_iter().next(),

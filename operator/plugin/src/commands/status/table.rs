@@ -47,7 +47,7 @@ fn cell(row: &Summary, heading: &str) -> Option<String> {
         "CUTOFF" => {
             u64::try_from(row.cutoff_seconds?).map_or("passed".into(), |left| format!("in {}", output::duration(left)))
         }
-        "VTRUST" => row.vtrust.clone()?,
+        "VTRUST" => format!("{:.4}", row.vtrust?),
         "ANSWERED" => ago(row.answer_age_seconds?),
         "RANK" => format!("{}/{}", row.rank?, row.paid_miners?),
         "UID-SAFE" => row.uid_safety.clone()?,
@@ -126,6 +126,7 @@ mod tests {
         let mut workload = validator(5, &[]);
         workload.status.neuron.as_mut().unwrap().alpha_per_day = Some("27".into());
         workload.status.neuron.as_mut().unwrap().tao_per_day = Some("0.27".into());
+        workload.status.neuron.as_mut().unwrap().vtrust = "0.9".into();
         let [yesterday, today] = [86_400, 60].map(|age| NOW.as_second() - age);
         let epochs = format!("{},1,9,1;{yesterday},1,0,540;{today},1,2,27;", yesterday - 86_400);
         workload.status.week = Some(WeekStatus { epochs, ..WeekStatus::default() });
@@ -133,7 +134,7 @@ mod tests {
         let piped = "NAMESPACE NAME NETUID WEIGHTS CUTOFF VTRUST ACTIVE PROBLEM PHASE IMAGE ALPHA/DAY TAO/DAY";
         assert_eq!(lines(&row, Width::Pipe)[0], piped);
         assert_eq!(lines(&row, Width::Wide)[0], format!("{piped} CHANGE RESTARTS UPTIME"));
-        assert_eq!(lines(&row, Width::Terminal)[1], "team a 7 60s ago 27.00 0.2700 -95% 2 -");
+        assert_eq!(lines(&row, Width::Terminal)[1], "team a 7 60s ago 0.9000 27.00 0.2700 -95% 2 -");
     }
 
     #[test]

@@ -142,3 +142,15 @@ fn new_workload_gets_the_reason_why_the_chain_cannot_be_read() {
         validator(1, &[(c::READY, "False", reason::WAITING_FOR_CHAIN), (c::CHAIN_SYNCED, "False", "EndpointDown")]);
     assert_eq!(verdict(&workload).1, ["EndpointDown"]);
 }
+
+#[test]
+fn scores_are_numbers_in_json_and_the_manual_lists_each_field() {
+    let mut workload = validator(1, &[]);
+    workload.status.neuron.as_mut().unwrap().vtrust = "0.7500".into();
+    let row = json!(Summary::of(&workload, NOW));
+    assert_eq!(row["vtrust"], 0.75);
+    let manual = include_str!("../../../../../docs/reference/earnings.md");
+    for field in row.as_object().unwrap().keys() {
+        assert!(manual.contains(&format!("`{field}`")), "{field}");
+    }
+}

@@ -29,7 +29,7 @@ function columns(row) {
 
 function ofValidator(row) {
   const cutoff = row.cutoffSeconds < 0 ? "passed" : `in ${duration(row.cutoffSeconds)}`;
-  return { Weights: ago(row.weightsAgeSeconds), Cutoff: row.cutoffSeconds == null ? null : cutoff, Vtrust: row.vtrust };
+  return { Weights: ago(row.weightsAgeSeconds), Cutoff: row.cutoffSeconds == null ? null : cutoff, Vtrust: amount(row.vtrust, 4) };
 }
 
 function ofMiner(row) {
