@@ -25,6 +25,8 @@ pub(crate) struct Summary {
     pub(crate) vtrust: Option<f64>,
     /// Time since a miner last answered a validator. Only known if the requests pass through the sidecar's axon gate.
     pub(crate) answer_age_seconds: Option<u64>,
+    /// Whether the axon gate counts a miner's requests.
+    pub(crate) counts_requests: bool,
     /// The miner's rank among the paid miners. `paid_miners` is their number.
     pub(crate) rank: Option<u32>,
     pub(crate) paid_miners: Option<u32>,
@@ -34,8 +36,8 @@ pub(crate) struct Summary {
     /// Time until the neuron's immunity from deregistration ends, as of the last status.
     pub(crate) immunity_seconds: Option<u64>,
     pub(crate) replaced_after_registrations: Option<u32>,
-    /// How safe the UID is from deregistration: the remaining immunity, such as `immune 5h20m`, or the number of
-    /// registrations until the neuron is replaced, such as `12 registrations`.
+    /// How safe the UID is from deregistration: the remaining immunity, such as `immune 5h20m`, the number of
+    /// registrations until the neuron is replaced, such as `12 registrations`, or `not at risk`.
     pub(crate) uid_safety: Option<String>,
     /// Number of the replica that runs the program. Absent without standbys.
     pub(crate) active_replica: Option<u8>,
@@ -86,13 +88,14 @@ impl Summary {
             restarts: status.week.as_ref().map(|_| week.restarts(now)),
             uptime_seconds: started.map(|time| output::seconds_since(time.0, now)),
             answer_age_seconds: answer.map(|time| output::seconds_since(time.0, now)),
+            counts_requests: status.requests.as_ref().is_some_and(|requests| requests.counted),
             rank: neuron.and_then(|neuron| neuron.rank),
             paid_miners: neuron.and_then(|neuron| neuron.paid_miners),
             alpha_per_day,
             tao_per_day: neuron.and_then(|neuron| neuron.tao_per_day.as_ref()?.parse().ok()),
             immunity_seconds,
             replaced_after_registrations,
-            uid_safety: uid_safety(immunity_seconds, replaced_after_registrations),
+            uid_safety: neuron.map(|_| uid_safety(immunity_seconds, replaced_after_registrations)),
             phase: status.phase,
             revision: status.revision,
             image: recorded_image.or_else(|| status.pod.as_ref()?.image.clone()),
@@ -128,12 +131,13 @@ impl Summary {
     }
 }
 
-fn uid_safety(immunity_seconds: Option<u64>, registrations: Option<u32>) -> Option<String> {
+fn uid_safety(immunity_seconds: Option<u64>, registrations: Option<u32>) -> String {
     // If there are few other neurons, the chain also deregisters immune neurons.
     let is_near = registrations.is_some_and(|count| count < problems::PRUNING_NEAR);
     match (immunity_seconds, registrations) {
-        (Some(seconds), _) if !is_near => Some(format!("immune {}", output::duration(seconds))),
-        (_, Some(1)) => Some("1 registration".into()),
-        (_, count) => Some(format!("{} registrations", count?)),
+        (Some(seconds), _) if !is_near => format!("immune {}", output::duration(seconds)),
+        (_, Some(1)) => "1 registration".into(),
+        (_, Some(count)) => format!("{count} registrations"),
+        (_, None) => "not at risk".into(),
     }
 }

@@ -91,6 +91,7 @@ def validator(page: Page, _namespace: str, folder: Path) -> None:
         expect(page.get_by_role("heading")).to_have_text(re.compile(r"\d+ validators and \d+ miners on 3 subnets"))
         assert "token" not in page.url
         assert " exec " not in calls.read_text()
+        expect(page.locator("tr", has_text="miner-sn2")).to_contain_text("not counted")
         fits_a_phone(page)
 
         page.keyboard.press("/")

@@ -48,7 +48,11 @@ fn cell(row: &Summary, heading: &str) -> Option<String> {
             u64::try_from(row.cutoff_seconds?).map_or("passed".into(), |left| format!("in {}", output::duration(left)))
         }
         "VTRUST" => format!("{:.4}", row.vtrust?),
-        "ANSWERED" => ago(row.answer_age_seconds?),
+        "ANSWERED" => match row.answer_age_seconds {
+            Some(seconds) => ago(seconds),
+            None if row.counts_requests => "not yet".into(),
+            None => "not counted".into(),
+        },
         "RANK" => format!("{}/{}", row.rank?, row.paid_miners?),
         "UID-SAFE" => row.uid_safety.clone()?,
         "ACTIVE" => match row.active_replica {
@@ -115,6 +119,7 @@ mod tests {
     use crds::v1alpha1::week::WeekStatus;
 
     use super::*;
+    use crate::cluster::workload::Workload;
     use crate::view::problems::tests::{NOW, validator};
 
     fn lines(row: &Summary, width: Width) -> Vec<String> {
@@ -135,6 +140,18 @@ mod tests {
         assert_eq!(lines(&row, Width::Pipe)[0], piped);
         assert_eq!(lines(&row, Width::Wide)[0], format!("{piped} CHANGE RESTARTS UPTIME"));
         assert_eq!(lines(&row, Width::Terminal)[1], "team a 7 60s ago 0.9000 27.00 0.2700 -95% 2 -");
+    }
+
+    #[test]
+    fn miner_without_answers_or_risk_is_described_in_words() {
+        let cells = |counted, registrations| {
+            let mut workload = Workload { kind: "Miner".into(), ..validator(1, &[]) };
+            workload.status.requests = serde_json::from_value(serde_json::json!({ "counted": counted })).unwrap();
+            workload.status.neuron.as_mut().unwrap().replaced_after_registrations = registrations;
+            ["ANSWERED", "UID-SAFE"].map(|heading| cell(&Summary::of(&workload, NOW), heading).unwrap())
+        };
+        assert_eq!(cells(false, None), ["not counted", "not at risk"]);
+        assert_eq!(cells(true, Some(3)), ["not yet", "3 registrations"]);
     }
 
     #[test]

@@ -33,7 +33,8 @@ function ofValidator(row) {
 }
 
 function ofMiner(row) {
-  return { Answered: ago(row.answerAgeSeconds), Rank: row.rank && `${row.rank} of ${row.paidMiners}`, "UID safe": row.uidSafety };
+  const answered = ago(row.answerAgeSeconds) ?? (row.countsRequests ? "not yet" : "not counted");
+  return { Answered: answered, Rank: row.rank && `${row.rank} of ${row.paidMiners}`, "UID safe": row.uidSafety };
 }
 
 export function fleetView({ fleet: { data: rows }, namespace }, query) {
