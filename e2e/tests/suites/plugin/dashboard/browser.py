@@ -80,6 +80,31 @@ def names_have_one_line(page: Page) -> None:
     assert len(set(heights)) == 1, heights
 
 
+def survives_an_old_link(page: Page, address: str) -> None:
+    # A link from an earlier run must not replace the valid token.
+    page.goto(address.partition("#")[0] + "#token=" + 32 * "0")
+    with page.expect_response(lambda response: "/data/" in response.url and response.ok):
+        page.reload()
+
+
+def filters_by_subnet(page: Page) -> None:
+    for words in ["subnet 2", "SN2", "2"]:
+        page.get_by_label("Filter").fill(words)
+        expect(page.locator("tbody a")).to_have_text(["val-sn2", "miner-sn2"])
+    expect(page.locator("main")).to_contain_text("Matching the filter: ")
+    page.get_by_label("Filter").clear()
+    page.get_by_label("Filter").blur()
+
+
+def shows_the_group(page: Page) -> None:
+    expect(page.locator("#group tbody a")).to_contain_text(["val-1"])
+    expect(page.locator("#group tbody tr")).to_have_count(3)
+    expect(page.locator("#group tbody")).to_contain_text("leader")
+    expect(page.locator("#group th")).to_contain_text(["Tier", "Stake", "Reason"])
+    expect(page.locator("#group tbody tr")).to_contain_text(3 * [re.compile(r"\d,\d{3}")])
+    expect(page.locator("#group tbody small")).to_have_text(3 * [re.compile(r"\w+ \w+")])
+
+
 def validator(page: Page, _namespace: str, folder: Path) -> None:
     """A validator of the quickstart, with a kubectl that records its calls and can lose the cluster."""
     calls, flags = folder / "calls", folder / "flags"
@@ -94,6 +119,9 @@ def validator(page: Page, _namespace: str, folder: Path) -> None:
         expect(page.locator("tr", has_text="miner-sn2")).to_contain_text("not counted")
         fits_a_phone(page)
 
+        survives_an_old_link(page, address)
+        filters_by_subnet(page)
+
         page.keyboard.press("/")
         page.keyboard.type("val-1")
         expect(page.locator("tbody tr")).to_have_count(1)
@@ -101,16 +129,15 @@ def validator(page: Page, _namespace: str, folder: Path) -> None:
         page.keyboard.press("Enter")
         expect(page.get_by_role("heading", name="val-1")).to_be_focused()
         expect(page.locator("#timeline")).to_contain_text("Weights revealed")
-        expect(page.locator("#group tbody a")).to_contain_text(["val-1"])
-        expect(page.locator("#group tbody tr")).to_have_count(3)
-        expect(page.locator("#group tbody")).to_contain_text("leader")
-        expect(page.locator("#group th")).to_contain_text(["Tier", "Reason"])
-        expect(page.locator("#group tbody small")).to_have_text(3 * [re.compile(r"\w+ \w+")])
+        shows_the_group(page)
         # The second miner of the quickstart answers half of the questions.
         miners = [r"UID 3: weight 6\d.*, consensus 6\d", r"UID 4: weight 3\d.*, consensus 3\d"]
         expect(page.locator("#weights .miner title")).to_have_text([re.compile(miner) for miner in miners])
         expect(page.locator("#week .series.vtrust")).to_have_attribute("d", re.compile("L"))
+        expect(page.locator("#week .epoch title").last).to_contain_text(re.compile(r"\d alpha a day, vtrust \d"))
         expect(page.locator("#log pre")).to_contain_text("weights")
+        expect(page.locator("#log code")).to_contain_text("kubectl mycelium logs validator/val-1")
+        expect(page.get_by_role("link", name="All validators")).to_have_attribute("href", "#/?filter=val-1")
         expect(page.locator(".facts")).to_contain_text(re.compile(r"CPU\d+%Memory\d+ MiB"))
         fits_a_phone(page)
 

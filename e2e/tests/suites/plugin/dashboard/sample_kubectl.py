@@ -98,14 +98,12 @@ def answer(arguments: list[str]) -> str:
         return log()
     if any(argument.startswith("validators.") for argument in arguments):
         return json.dumps({"items": [validator(*row) for row in VALIDATORS]})
-    if "pod" in arguments:
-        return json.dumps({"metadata": {"uid": "pod"}})
     if any("stats/summary" in argument for argument in arguments):
         load = {"cpu": {"usageNanoCores": 340_000_000}, "memory": {"workingSetBytes": 1900 << 20}}
         return json.dumps({"pods": [{"podRef": {"uid": "pod"}} | load]})
     if "weights" in arguments:
         return json.dumps({"block": BLOCK, "mechanism": 0, "rows": []})
-    return json.dumps({"items": [], "nodes": [], "members": [], "submissions": []})
+    return json.dumps({"metadata": {"uid": "pod"}, "items": [], "nodes": [], "members": [], "submissions": []})
 
 
 if __name__ == "__main__":

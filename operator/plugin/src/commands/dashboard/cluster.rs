@@ -124,14 +124,17 @@ impl Cluster {
         // A hotkey can run on many subnets, so it only identifies a validator within one Network.
         let is_peer =
             |other: &&Workload| other.is_validator() && other.spec["networkRef"] == workload.spec["networkRef"];
-        let peers =
-            workloads.iter().filter(is_peer).filter_map(|peer| Some((peer.status.hotkey.as_ref()?, path(peer))));
-        let why = [vec!["why".into(), workload.reference()], source.kubectl.flags()].concat();
-        let why = shell(why.iter().map(String::as_str));
+        let peers = workloads.iter().filter(is_peer).filter_map(|peer| {
+            let stake = peer.status.neuron.as_ref().map(|neuron| &neuron.stake);
+            Some((peer.status.hotkey.as_ref()?, json!({ "path": path(peer), "stake": stake })))
+        });
+        let arguments = [vec![workload.reference()], source.kubectl.flags()].concat();
+        let arguments = shell(arguments.iter().map(String::as_str));
         // Do not send the spec, because its environment variables can contain secrets.
         json!({
             "status": workload.status,
-            "why": format!("kubectl mycelium {why}"),
+            "why": format!("kubectl mycelium why {arguments}"),
+            "logs": format!("kubectl mycelium logs {arguments} --tail=1000"),
             "peers": peers.collect::<BTreeMap<_, _>>(),
             "events": events,
             "submissions": submissions,

@@ -75,6 +75,9 @@ export const icon = (state) =>
 export const badge = (state) =>
   h(`span.badge.${state}`, h("span", { "aria-hidden": true }, icon(state)), STATES[state].name);
 
+/** A message, with the parts between backticks as code. */
+export const message = (text) => text?.split(/`([^`]+)`/).map((part, index) => (index % 2 ? h("code", part) : part));
+
 export const notice = (state, ...text) => h(`div.notice.${state}`, icon(state), h("div", text));
 
 export const table = (heads, rows) =>

@@ -1,6 +1,8 @@
 // The tables of validators and miners, in the order of the server: the worst first.
 
-import { STATES, badge, duration, h, table } from "./dom.js";
+import { STATES, badge, duration, h, message, table } from "./dom.js";
+
+const KINDS = ["Validator", "Miner"];
 
 export const pathOf = (row) => `${row.namespace}/${row.kind.toLowerCase()}/${row.name}`;
 
@@ -50,7 +52,7 @@ export function fleetView({ fleet: { data: rows }, namespace }, query) {
   const health = query.get("health");
   const shown = rows.filter((row) => (!health || row.health === health) && matches(row, filter));
   const count = (number, noun) => `${number} ${noun}${number === 1 ? "" : "s"}`;
-  const counts = ["Validator", "Miner"].flatMap((kind) => {
+  const counts = KINDS.flatMap((kind) => {
     const number = rows.filter((row) => row.kind === kind).length;
     return number > 0 ? [count(number, kind.toLowerCase())] : [];
   });
@@ -67,10 +69,9 @@ export function fleetView({ fleet: { data: rows }, namespace }, query) {
     const heads = ["Status", kind, ...Object.keys(columns(own[0])), "Problem"];
     return h("div.card", { "data-key": kind }, table(heads, own.map((row) => line(row, !namespace))));
   };
-  // The kind of the worst node comes first.
-  const kinds = [...new Set(shown.map((row) => row.kind))];
+  const kinds = KINDS.filter((kind) => shown.some((row) => row.kind === kind));
   const total = (kind, text) => {
-    const paid = rows.filter((row) => row.kind === kind && row.taoPerDay != null);
+    const paid = shown.filter((row) => row.kind === kind && row.taoPerDay != null);
     return paid.length > 0 ? `${amount(paid.reduce((sum, row) => sum + row.taoPerDay, 0), 4)} TAO a day ${text}. ` : "";
   };
   const totals = total("Validator", "in validator dividends, before they are shared with delegators and parents") + total("Miner", "in miner earnings");
@@ -78,7 +79,7 @@ export function fleetView({ fleet: { data: rows }, namespace }, query) {
     "div.fleet",
     { "data-key": "fleet" },
     h("h1", { tabindex: -1 }, counts.join(" and "), subnets > 0 && ` on ${count(subnets, "subnet")}`),
-    totals !== "" && h("p.muted", totals),
+    totals !== "" && h("p.muted", shown.length < rows.length && "Matching the filter: ", totals),
     h(
       "div.toolbar",
       h("nav", { "aria-label": "Status" }, [null, ...Object.keys(STATES)].map(chip)),
@@ -90,11 +91,12 @@ export function fleetView({ fleet: { data: rows }, namespace }, query) {
   );
 }
 
-/** All words must match. A number is a netuid, because 1 would otherwise match half of the fleet. */
+/** All words must match. A number, `sn1` and `subnet 1` are netuids, because 1 would otherwise match half of the fleet. */
 function matches(row, filter) {
   const text = [pathOf(row), row.machine, row.problem?.reason, row.problem?.message].join(" ").toLowerCase();
   const has = (word) => (/^\d+$/.test(word) ? row.netuid === Number(word) : text.includes(word));
-  return filter.toLowerCase().split(/\s+/).every(has);
+  const words = filter.toLowerCase().replace(/(?<!\S)(?:sn|subnet|netuid)\s*(\d+)(?!\S)/g, "$1");
+  return words.split(/\s+/).every(has);
 }
 
 function line(row, withNamespace) {
@@ -106,6 +108,6 @@ function line(row, withNamespace) {
     h("td.status", badge(row.health)),
     h("td.name", h("a", { href: `#/${pathOf(row)}`, title: row.name }, row.name), " ", h("small", withNamespace && `${kind} in ${row.namespace}`)),
     Object.entries(columns(row)).map(cell),
-    row.problem ? h("td.problem", h("strong", row.problem.reason), " ", h("small", row.problem.message)) : h("td.none", "–"),
+    row.problem ? h("td.problem", h("strong", row.problem.reason), " ", h("small", message(row.problem.message))) : h("td.none", "–"),
   );
 }

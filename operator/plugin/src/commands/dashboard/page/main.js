@@ -20,6 +20,9 @@ let route;
 let last;
 /** Why the last request failed. */
 let failure;
+/** A token from the address that the server has not accepted yet. */
+let newToken;
+let fleetAddress = "#/";
 let fleetScroll = 0;
 let timer;
 let request;
@@ -27,12 +30,14 @@ let request;
 function navigate() {
   const token = /^#token=(\w+)$/.exec(location.hash)?.[1];
   if (token) {
-    // The storage belongs to this port. Links need no token, and old tabs get that of a new run.
-    localStorage.token = token;
+    newToken = token;
     history.replaceState(null, "", "#/");
   }
   const left = route?.path;
-  if (left === "") fleetScroll = scrollY;
+  if (left === "") {
+    fleetScroll = scrollY;
+    fleetAddress = `#/?${route.query}`;
+  }
   const [, path = "", query] = /^#\/([^?]*)\??(.*)/.exec(location.hash) ?? [];
   route = { path, query: new URLSearchParams(query) };
   render();
@@ -54,9 +59,15 @@ async function poll() {
   const { path } = route;
   try {
     const response = await fetch(`data/${path.split("/").map(encodeURIComponent).join("/")}`, {
-      headers: { Authorization: `Bearer ${localStorage.token}` },
+      headers: { Authorization: `Bearer ${newToken ?? localStorage.token}` },
       signal: AbortSignal.any([current.signal, AbortSignal.timeout(TIMEOUT_MS)]),
     });
+    if (newToken) {
+      // The storage belongs to this port. Links need no token, and old tabs get that of a new run.
+      if (response.ok) localStorage.token = newToken;
+      newToken = undefined;
+      if (!response.ok) return poll();
+    }
     if (response.ok) last = { ...(await response.json()), path, arrival: Date.now() };
     failure = response.ok ? null : ["This page has no valid token.", "Open the URL printed by kubectl mycelium dashboard."];
   } catch {
@@ -76,7 +87,7 @@ function render() {
   const failing = last.fleet.data.filter((row) => row.health === "failing").length;
   document.title = [route.path.split("/")[2] ?? (failing && `${failing} failing`), "Mycelium"].filter(Boolean).join(" · ");
   const node = last.path === route.path ? last.node : undefined;
-  patch(main, [route.path ? nodeView(last, route.path, node, main.clientWidth) : fleetView(last, route.query)]);
+  patch(main, [route.path ? nodeView(last, route.path, node, main.clientWidth, fleetAddress) : fleetView(last, route.query)]);
 }
 
 function renderFreshness() {

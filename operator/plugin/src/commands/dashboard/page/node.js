@@ -1,6 +1,6 @@
 // The page of one validator or miner.
 
-import { badge, duration, h, notice, secondsSince, table } from "./dom.js";
+import { badge, duration, h, message, notice, secondsSince, table } from "./dom.js";
 import { figures, pathOf } from "./fleet.js";
 import { plot } from "./plot.js";
 import { timeline } from "./timeline.js";
@@ -16,9 +16,11 @@ const WIDE = 900;
 /** Age of a part at which it says so: twice the longest interval of the server. */
 const OLD_SECONDS = 120;
 
+const alpha = (stake) => stake && `${Number(stake).toLocaleString("en", { maximumFractionDigits: 0 })}\u00a0α`;
+
 /** `node` is undefined until its first response arrives. */
-export function nodeView({ fleet, now }, path, node, width) {
-  const back = h("a.back", { href: "#/" }, "← All validators and miners");
+export function nodeView({ fleet, now }, path, node, width, fleetAddress) {
+  const back = h("a.back", { href: fleetAddress }, "← All validators and miners");
   const row = fleet.data.find((row) => pathOf(row) === path);
   if (!row) {
     const text = "It was deleted, or its namespace is not part of this dashboard.";
@@ -27,17 +29,16 @@ export function nodeView({ fleet, now }, path, node, width) {
   const { hotkey, neuron } = node?.status ?? {};
   const { Subnet, Active, ...ofKind } = figures(row);
   if (row.kind === "Miner") ofKind.Incentive = neuron?.incentive;
-  const stake = neuron && `${Number(neuron.stake).toLocaleString("en", { maximumFractionDigits: 0 })} α`;
   // With spaces, a long name wraps between its words.
   const Phase = row.phase?.replace(/\B[A-Z]/g, (letter) => ` ${letter.toLowerCase()}`);
-  const facts = { Subnet, UID: row.uid, ...ofKind, Stake: stake, Active, Phase, Uptime: row.uptimeSeconds == null ? null : duration(row.uptimeSeconds), ...load(node) };
+  const facts = { Subnet, UID: row.uid, ...ofKind, Stake: alpha(neuron?.stake), Active, Phase, Uptime: row.uptimeSeconds == null ? null : duration(row.uptimeSeconds), ...load(node) };
   return h(
     "div.node",
     { "data-key": path },
     back,
     h("div.heading", h("h1", { tabindex: -1 }, row.name), badge(row.health)),
     h("p.muted", `${row.kind} in ${row.namespace}`, hotkey && [", hotkey ", h("code", hotkey)], neuron?.axon && [", address ", h("code", neuron.axon.endpoint)]),
-    row.problem && notice(row.health, h("strong", row.problem.reason), h("p", row.problem.message), node && h("code", node.why)),
+    row.problem && notice(row.health, h("strong", row.problem.reason), h("p", message(row.problem.message)), node && h("code", node.why)),
     h("dl.card.facts", Object.entries(facts).map(([name, value]) => h("div", h("dt", name), h("dd", value ?? "–")))),
     node ? cards(node, row.kind === "Miner", now, width) : h("p.empty", "Loading…"),
   );
@@ -55,7 +56,7 @@ function cards(node, isMiner, now, width) {
   const inner = Math.max(NARROWEST_CHART, Math.floor(isWide ? (width - GAP) / 2 : width) - CARD_EDGES);
   const card = (id, title, ...content) => h("section.card", { id, "data-key": id }, h("h2", title), content);
   const member = (hotkey) => {
-    const path = node.peers[hotkey];
+    const path = node.peers[hotkey]?.path;
     return path ? h("a", { href: `#/${path}` }, path.split("/")[2]) : h("code", { title: hotkey }, `${hotkey.slice(0, 8)}…`);
   };
 
@@ -65,7 +66,8 @@ function cards(node, isMiner, now, width) {
   const history = card("timeline", "Timeline", gaps, timeline(node, now, inner, member));
   const past = card("week", "Last week", week(node, isMiner, now, inner));
   const requests = isMiner && card("requests", "Requests", requestTable(node));
-  const log = card("log", "Log", gap("logs", node.log, now), node.log.data && h("pre", node.log.data.join("\n") || "The log is empty."));
+  const more = h("p.note", "These are only the last lines. For more, run ", h("code", node.logs));
+  const log = card("log", "Log", gap("logs", node.log, now), node.log.data && [h("pre", node.log.data.join("\n") || "The log is empty."), more]);
   const { replicas, updates } = node.status;
   const others = [
     node.group && card("group", "Group", group(node, member), gap("members", node.group, now)),
@@ -84,7 +86,7 @@ function gap(name, { data, readAt, error }, now) {
   const age = secondsSince(readAt, now);
   if (!error && age < OLD_SECONDS) return null;
   const title = data ? `The ${name} are from ${duration(age)} ago.` : `The ${name} cannot be read.`;
-  return notice("warning", h("strong", title), h("p", error ?? "Waiting for newer data."));
+  return notice("warning", h("strong", title), h("p", message(error ?? "Waiting for newer data.")));
 }
 
 function requestTable({ requests, status }) {
@@ -95,7 +97,7 @@ function requestTable({ requests, status }) {
   return [table(["Result", "Hour", "Day", "Main cause"], requests.rows.map(line)), requests.hint && h("p.note", requests.hint), reach];
 }
 
-function group({ status, group }, member) {
+function group({ status, group, peers }, member) {
   const { role, leader, term } = status.group ?? {};
   const roles = { leader: "leader", follower: "voter", learner: "learner (no vote)", none: "not a member" };
   const line = (one) =>
@@ -105,6 +107,7 @@ function group({ status, group }, member) {
       h("td", member(one.hotkey)),
       h("td", one.replica),
       h("td", one.tier ?? "–"),
+      h("td", alpha(peers[one.hotkey]?.stake) ?? "–"),
       h("td", roles[one.role] ?? one.role),
       h("td", one.health),
       h("td", h("small", one.reason)),
@@ -112,7 +115,10 @@ function group({ status, group }, member) {
   const leads = leader ? ["Leader: ", member(leader), `, in term ${term}.`] : "The group has no leader.";
   return [
     role && h("p.muted", `This validator's role: ${roles[role] ?? role}. `, leads),
-    group.data && table(["Member", "Replica", "Tier", "Role", "Health", "Reason"], group.data.members.map(line)),
+    group.data && [
+      h("div.wide", { tabindex: 0 }, table(["Member", "Replica", "Tier", "Stake", "Role", "Health", "Reason"], group.data.members.map(line))),
+      h("p.note", "Members rank by tier, and then by stake band. Each band covers a factor of two in stake."),
+    ],
   ];
 }
 
@@ -145,6 +151,6 @@ function images({ image, available, alsoAvailable = [], failed = [] }) {
 
 function conditions({ conditions = [] }) {
   if (!conditions.length) return h("p.muted", "The operator has not written a status yet.");
-  const item = (one) => [h("dt", `${one.type}: ${one.status}`), h("dd", one.message)];
+  const item = (one) => [h("dt", `${one.type}: ${one.status}`), h("dd", message(one.message))];
   return h("details", h("summary", `Show all ${conditions.length}`), h("dl", conditions.map(item)));
 }

@@ -1,6 +1,6 @@
 // Submissions of the sidecar, Events of the operator and elections of the group, on one time axis and in one list.
 
-import { duration, h, icon, mark, secondsSince } from "./dom.js";
+import { duration, h, icon, mark, message, secondsSince } from "./dom.js";
 
 /** Entries that are visible without a click. */
 const NEWEST = 10;
@@ -89,7 +89,7 @@ function item({ key, time, first, count, state, title, text }, now) {
       h("time", { datetime: time.toJSON(), title: time.toLocaleString() }, `${ago(time)} ago`),
       h("strong", title),
       count > 1 && h("small", ` ${count} times, first ${ago(first)} ago`),
-      h("p", text),
+      h("p", typeof text === "string" ? message(text) : text),
     ),
   );
 }

@@ -37,6 +37,12 @@ export function week({ epochs, status }, isMiner, now, width) {
         h("text.middle", { x: x(time), y: bottom + 14 }, label),
       ]),
       changes.map((one) => h(`line.change.${one.state}`, { x1: x(one.time), x2: x(one.time), y1: MARGIN.top, y2: bottom - LANE })),
+      rows.map((row, index) => {
+        // Each epoch's slot reaches halfway to its neighbours.
+        const edge = (other) => x(other ? (row.time + other.time) / 2 : row.time);
+        const [left, right] = [edge(rows[index - 1]), edge(rows[index + 1])];
+        return h("rect.slot.epoch", { x: left, width: right - left, y: MARGIN.top, height: bottom - LANE - MARGIN.top }, h("title", describe(row, isMiner)));
+      }),
       panels.map((one, index) => h("g", { transform: `translate(0 ${index * PANEL})` }, panel(one, rows, x, width))),
       // Of the marks that would cover each other, the last one is drawn, with the titles of all.
       [...Map.groupBy([...restarts, ...changes], (one) => Math.round(x(one.time) / MARK_WIDTH)).values()].map((all) =>
@@ -50,6 +56,11 @@ export function week({ epochs, status }, isMiner, now, width) {
     ),
     h("figcaption.legend", !isMiner && h("span.key.others", "Other validators"), key("info", "Update"), key("failing", "Rollback"), key("warning", "Restart")),
   );
+}
+
+function describe({ time, alphaPerDay, rank, vtrust }, isMiner) {
+  const second = isMiner ? rank != null && `rank ${Math.round(rank)}` : vtrust != null && `vtrust ${vtrust.toFixed(4)}`;
+  return [`${new Date(time).toLocaleString()}: ${alphaPerDay.toFixed(2)} alpha a day`, second].filter(Boolean).join(", ");
 }
 
 function revisions(history) {
