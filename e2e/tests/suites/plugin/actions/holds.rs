@@ -3,12 +3,14 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Result, ensure};
+use e2e::command;
 use e2e::wait::wait_until;
 use serde_json::json;
 
 use super::paused::Paused;
 use super::{POD, VALIDATOR, deploy, fails, pod, python, spec, succeeds, text};
 use crate::wallet::subnet::{PATIENCE, Subnet};
+use crate::world::mycelium;
 
 /// Waits until the status lists exactly the holds with these reasons.
 pub(crate) fn until_holds(subnet: &Subnet, node: &str, reasons: &[&str]) -> Result<()> {
@@ -182,7 +184,8 @@ fn fresh_scores_on_a_wiped_volume_do_not_replace_the_archive() -> Result<()> {
     python(subnet, "import os; os.remove('/data/scores')")?;
     succeeds(subnet, &["restart", "validator"])?;
     write_scores(subnet, "fresh")?;
-    fails(subnet, &backup, "has disappeared")?;
+    let (status, _, error) = command::finish(&mut mycelium(&subnet.world, subnet.name(), &backup)?, b"")?;
+    ensure!(status.code() == Some(1) && error.contains("has disappeared"), "{error}");
     succeeds(subnet, &["restore", "all", text(directory.path())?, "--replace", "--yes"])?;
     ensure!(scores(subnet)? == "saved");
     succeeds(subnet, &backup).map(drop)
