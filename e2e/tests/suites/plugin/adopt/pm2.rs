@@ -99,7 +99,7 @@ fn validator_moves_without_its_terminal_takes_an_update_and_returns() -> Result<
     let before: u32 = server.run(lines)?.parse()?;
     // A reboot on the way back ends the worker. The pod is suspended by then.
     let back = format!("{QUOTED} --back --yes");
-    server.interrupt_with(&back, "the pod is stopping", REBOOT)?;
+    server.interrupt_with(&back, "copying /code/subnet back", REBOOT)?;
     server.adopt(&back, true, &["is being reverted", "runs on this machine again"])?;
     ensure!(
         !has_pod(subnet)? && server.run("git -C subnet rev-parse HEAD")? == second,
