@@ -186,13 +186,13 @@ impl Plan {
         let step = step(&target, &saved, &holds, &volumes, request)?;
         let is_same_cluster = volumes.is_any_saved || (saved.cluster.is_some() && saved.cluster == self.cluster);
         // Whoever has suspended the workload without `stop` may have started a copy elsewhere.
-        let suspension = target.workload.metadata.uid.as_ref().and_then(|_| Suspension::of(&target.workload));
+        let current = target.workload.metadata.uid.as_ref().and_then(|_| Suspension::of(&target.workload));
         let ran_here = is_same_cluster
             && holds.get(HoldReason::RestoreUnconfirmed).is_none()
-            && matches!(suspension, None | Some(Suspension::Stop));
+            && matches!(current, None | Some(Suspension::Stop));
         let is_confirmed =
             request.flags.old_server_is_off || ran_here || holds.get(HoldReason::RestoringStore).is_some();
-        let is_held = step != Step::Keep || stages::is_pending(&holds, suspension);
+        let is_held = step != Step::Keep || stages::is_pending(&holds, current);
         let suspension = wanted_suspension(&target, &saved, &holds, is_confirmed);
         if suspension == Some(Suspension::RevertedMigration) {
             self.notes.insert(format!("{}.", hold::refusal(name, HoldReason::MigrationReverted)));
@@ -215,21 +215,7 @@ impl Plan {
             self.compare(object, &target.kubectl)?;
         }
 
-        let wallets = request
-            .flags
-            .wallets
-            .clone()
-            .map_or_else(|| host::home().map(|home| home.join(".bittensor/wallets")), Ok)?;
-        let mut keys = Vec::new();
-        for key in saved.omitted_keys.iter().filter(|key| key.is_required) {
-            let source = hotkeys::locate(&target.kubectl, key, &wallets)?;
-            self.notes.extend(match &source {
-                KeySource::Cluster => None,
-                KeySource::Wallet(file) => Some(format!("Found {} in {}", key.describe(), file.display())),
-                KeySource::Missing => Some(format!("MISSING for {name}: {key}")),
-            });
-            keys.push((key.clone(), source));
-        }
+        let keys = self.locate_keys(&target.kubectl, name, &saved, request)?;
         let saved_revisions = saved.revisions.clone();
         Ok(WorkloadPlan {
             name: name.into(),
@@ -247,6 +233,32 @@ impl Plan {
             target,
             keys,
         })
+    }
+
+    /// Finds each key that the workload needs and the backup has left out.
+    fn locate_keys(
+        &mut self,
+        kubectl: &Kubectl,
+        name: &str,
+        saved: &Saved,
+        request: &Request<'_>,
+    ) -> Result<Vec<(OmittedKey, KeySource)>> {
+        let wallets = request
+            .flags
+            .wallets
+            .clone()
+            .map_or_else(|| host::home().map(|home| home.join(".bittensor/wallets")), Ok)?;
+        let mut keys = Vec::new();
+        for key in saved.omitted_keys.iter().filter(|key| key.is_required) {
+            let source = hotkeys::locate(kubectl, key, &wallets)?;
+            self.notes.extend(match &source {
+                KeySource::Cluster => None,
+                KeySource::Wallet(file) => Some(format!("Found {} in {}", key.describe(), file.display())),
+                KeySource::Missing => Some(format!("MISSING for {name}: {key}")),
+            });
+            keys.push((key.clone(), source));
+        }
+        Ok(keys)
     }
 
     /// Returns the backup to restore, and the unused backup if there is one.

@@ -361,7 +361,7 @@ fn notes(workload: &Workload, revisions: &Revisions) -> Vec<String> {
     }
     if workload.status.history.iter().any(|entry| entry.change.has_edit() && entry.result.is_barred()) {
         notes.push(
-            "its spec contains an edit that was rolled back, which a restore applies unless it can keep the history: correct the spec".into(),
+            "its spec contains an edit that was rolled back, and a restore on another cluster would run that edit: correct the spec".into(),
         );
     }
     notes
