@@ -182,6 +182,16 @@ pub struct RunArgs {
     /// that were detected before the given block
     #[arg(long, env = "MYCELIUM_SETTINGS")]
     pub settings: Option<PathBuf>,
+    /// Size limit of the log archive in MiB, at least 4. 0 disables the archive. The operator sets an eighth of
+    /// `storage.size`
+    #[arg(long, env = "MYCELIUM_LOG_ARCHIVE_MIB", default_value_t = 0)]
+    pub log_archive_mib: u32,
+    /// The log to archive, as POD/UID/CONTAINER
+    #[arg(long, env = "MYCELIUM_LOG_ARCHIVE_SOURCE", hide = true)]
+    pub log_archive_source: Option<String>,
+    /// The line that marks the start of this pod in the log archive
+    #[arg(long, env = "MYCELIUM_LOG_ARCHIVE_NOTE", default_value = "new pod", hide = true)]
+    pub log_archive_note: String,
     /// Log format
     #[arg(long, env = "MYCELIUM_LOG_FORMAT", value_enum, default_value_t)]
     pub log_format: LogFormat,

@@ -12,6 +12,7 @@ mod exec;
 mod gateway;
 mod help;
 mod idle;
+mod logs;
 mod nodes;
 mod output;
 mod run;
@@ -159,6 +160,9 @@ pub(crate) enum Command {
     /// Save and restore checkpoints of a validator's or miner's data directory
     #[command(subcommand)]
     State(state::StateCommand),
+    /// Print records of the log archive
+    #[command(hide = true)]
+    Logs(logs::LogsArgs),
     /// Wait for SIGTERM or SIGINT, then exit with code 0
     ///
     /// Standby pods run this command as a placeholder for the subnet's code.
@@ -190,6 +194,7 @@ pub(crate) fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Gateway(args) => gateway::run(&args)?,
         Command::Snapshot(command) => block_on(snapshot::run(command))?,
         Command::State(command) => block_on(state::run(command))?,
+        Command::Logs(args) => logs::run(&args)?,
         Command::Idle => block_on(idle::run())?,
         Command::Openapi => client::show(http::description())?,
     }

@@ -21,6 +21,7 @@ use sidecar_util::{CryptoType, Hotkey, NetUid, ValueError};
 use crate::args::{self, DelegateGrant, FiberScheme, HotkeyScheme, KeyArgs, NetworkArgs, RequestScheme, RunArgs};
 use crate::axon::serving::ProgramAddress;
 use crate::axon::{AxonConfig, check_upstream};
+use crate::log_archive::ArchiveConfig;
 use crate::network_file::{NetworkSource, check};
 use crate::wallet::WalletConfig;
 use crate::wallet::files::check_name;
@@ -63,6 +64,7 @@ pub struct Config {
     pub signer_policy: Option<PathBuf>,
     pub settings: Option<PathBuf>,
     pub wallet: Option<WalletConfig>,
+    pub(crate) log_archive: Option<ArchiveConfig>,
 }
 
 impl TryFrom<&RunArgs> for Config {
@@ -105,6 +107,7 @@ impl TryFrom<&RunArgs> for Config {
             sockets: sockets(args)?,
             axon: axon.filter(|_| is_active),
             axon_program: axon_program(args)?,
+            log_archive: log_archive(args)?,
             receiver: receiver_rules(args)?,
             probe_interval: (is_active && args.probe_interval_s > 0)
                 .then(|| Duration::from_secs(args.probe_interval_s)),
@@ -207,6 +210,25 @@ pub(crate) fn hotkey_location(args: &KeyArgs) -> Result<HotkeyLocation, ValueErr
             Err(ValueError::new("--hotkey", hotkey, expected))
         }
     }
+}
+
+fn log_archive(args: &RunArgs) -> Result<Option<ArchiveConfig>, ValueError> {
+    let mib = args.log_archive_mib;
+    if (1..4).contains(&mib) {
+        return Err(ValueError::new("--log-archive-mib", mib, "is too small: use at least 4, or 0 for no archive"));
+    }
+    let Some(source) = &args.log_archive_source else { return Ok(None) };
+    let [pod, pod_uid, container] = source.split('/').collect::<Vec<_>>()[..] else {
+        return Err(ValueError::new("--log-archive-source", source, "does not have the form POD/UID/CONTAINER"));
+    };
+    Ok((mib > 0).then(|| ArchiveConfig {
+        directory: args.data_dir.join(sidecar_data::log::DIRECTORY),
+        limit_bytes: u64::from(mib) << 20,
+        pod: pod.into(),
+        pod_uid: pod_uid.into(),
+        container: container.into(),
+        note: args.log_archive_note.clone(),
+    }))
 }
 
 fn axon(args: &RunArgs) -> Result<Option<AxonConfig>, ValueError> {

@@ -8,7 +8,7 @@
 //! - `doctor` checks the chain, the keys and the Bittensor library without a running sidecar.
 //! - `http` serves the API from the handles in `app`.
 //! - `standby` contains the tasks of a replica that does not run the subnet's code.
-//! - `checkpoint` copies the validator's data directory through the store.
+//! - `checkpoint` copies the validator's data directory through the store, and `log_archive` saves its log.
 //! - `axon` serves peers. `store` contains the stores outside the group, and `chain` distributes chain data.
 //! - `group` connects to the other validators.
 //! - `subnet` holds the registry that these components share, and `telemetry` their logs, metrics and traces.
@@ -23,6 +23,7 @@ mod cli;
 mod doctor;
 mod group;
 mod http;
+mod log_archive;
 mod net;
 mod network_file;
 mod program;

@@ -29,6 +29,7 @@ use crate::config::{Config, parse_settings};
 use crate::group::store_socket::StoreSocket;
 use crate::group::{self, GroupMember, GroupParts};
 use crate::http;
+use crate::log_archive::LogArchive;
 use crate::net::socket::{bind_socket, listen};
 use crate::network_file::{NetworkFile, NetworkSource, parse_network};
 use crate::signals::stop_token;
@@ -51,7 +52,10 @@ const LAST_CHECKPOINT_WAIT: Duration = Duration::from_millis(1200);
 /// # Errors
 /// A flag, a file or an address cannot be used, or a part of the sidecar has stopped.
 pub(crate) async fn run(config: Config, keys: Keys) -> anyhow::Result<()> {
-    Sidecar::start(config, keys).await?.until_stopped().await
+    let archive = config.log_archive.clone();
+    let sidecar = Sidecar::start(config, keys).await?;
+    let archive = archive.map(LogArchive::start);
+    sidecar.until_stopped(archive).await
 }
 
 /// The sidecar's running components, in the order in which they shut down.
@@ -183,7 +187,7 @@ impl Sidecar {
     }
 
     /// Runs until a signal arrives or any task ends, and then stops all components.
-    async fn until_stopped(mut self) -> anyhow::Result<()> {
+    async fn until_stopped(mut self, archive: Option<LogArchive>) -> anyhow::Result<()> {
         let mut outcome = loop {
             tokio::select! {
                 () = self.signalled.cancelled() => break Ok(()),
@@ -195,6 +199,7 @@ impl Sidecar {
             }
         };
         info!(failed = outcome.is_err(), "sidecar is stopping");
+        let last_lines = archive.map(LogArchive::stop);
         let mut is_saving = self.api.app.is_saving.subscribe();
         let _ = tokio::time::timeout(LAST_CHECKPOINT_WAIT, is_saving.wait_for(|is_saving| !is_saving)).await;
         // Every step runs, also after a panic of a task. Otherwise the signer would keep its lease.
@@ -215,6 +220,9 @@ impl Sidecar {
             if let Err(error) = std::fs::remove_file(socket) {
                 warn!(%error, socket = %socket.display(), "cannot remove the socket");
             }
+        }
+        if let Some(last_lines) = last_lines {
+            last_lines.await;
         }
         info!("sidecar stopped");
         outcome
@@ -449,7 +457,7 @@ mod tests {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
         sidecar.serving.insert(0, tokio::spawn(guarded(&sidecar.ended_early, async { panic!("listener") })));
-        let error = sidecar.until_stopped().await.unwrap_err();
+        let error = sidecar.until_stopped(None).await.unwrap_err();
         assert!(format!("{error:#}").contains("a listener has stopped"), "{error:#}");
         assert_eq!(signer.status().state, SignerState::Released);
         std::fs::File::open(path("lease.1")).unwrap().try_lock().expect("another sidecar can sign");

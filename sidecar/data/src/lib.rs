@@ -11,8 +11,10 @@
 //! | [`Selection`] | Which files belong to a scope, and which of them fit a size limit? |
 //! | [`Inventory`] | Which files has a migration copied? |
 //!
-//! These types only read. The [`volume`] module makes the copies, for the sidecar's `state` commands.
+//! These types only read. The [`volume`] module makes the copies, for the sidecar's `state` commands. The
+//! [`log`] module stores what a validator has printed.
 
+pub mod log;
 pub mod volume;
 
 mod area;
