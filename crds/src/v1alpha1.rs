@@ -5,6 +5,7 @@ pub mod annotations;
 mod axon;
 mod common;
 pub mod conditions;
+mod crash;
 mod failover;
 pub mod files;
 pub mod first_start;
@@ -35,6 +36,7 @@ pub use common::{
     KeyRef, NetworkRef, PodTemplate, PodTemplateMeta, PullPolicy, SecretKeyRef, SidecarOverrides, StorageRetention,
     StorageSpec,
 };
+pub use crash::CrashStatus;
 pub use failover::{CheckpointSpec, CheckpointStatus, FailoverSpec, ReplicaStatus};
 pub use miner::{Miner, MinerSpec};
 pub use network::{
@@ -45,7 +47,7 @@ pub use network::{
 pub use neuron::neuron_status;
 pub use requests::RequestsStatus;
 pub use reservation::{HotkeyReservation, HotkeyReservationSpec, ReservationHolder};
-pub use revision::{Change, Outcome, Phase, RevisionStatus};
+pub use revision::{Change, Outcome, Phase, RevisionStatus, short_image};
 pub use signer::{
     DelegateGrant, DelegateSpec, HotkeyScheme, MessageDomain, MessageForm, OtherCall, OtherCallName, RemoteSignerSpec,
     SignedCall, SignerPolicy, SignerRate, SignerRates, SignerSpec, WeightLimits,

@@ -9,6 +9,7 @@ pub(crate) mod download;
 mod drain;
 pub(crate) mod files;
 pub(crate) mod lease;
+pub(crate) mod log_archive;
 pub(crate) mod mounts;
 pub(crate) mod network_policy;
 pub(crate) mod placeholder;

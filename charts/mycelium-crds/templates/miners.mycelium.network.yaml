@@ -1113,8 +1113,9 @@ spec:
                     type: array
                   ref:
                     description: |-
-                      Branch, tag or full commit hash to run. If `updates` is set, the pod tracks this ref. Otherwise the ref is
-                      only resolved once, and the pod stays on its last working commit. Default: the default branch.
+                      Branch, tag or commit hash to run. The hash can be short if the commit is in the history. If `updates` is set,
+                      the pod tracks a branch or tag. Otherwise the ref is only resolved once, and the pod stays on its last working
+                      commit. Default: the default branch.
                     maxLength: 200
                     minLength: 1
                     nullable: true
@@ -4989,6 +4990,46 @@ spec:
                 x-kubernetes-list-map-keys:
                 - type
                 x-kubernetes-list-type: map
+              crashes:
+                description: >-
+                  The last 10 crashes within 30 days, oldest first, including those of earlier
+                  pods.
+                items:
+                  description: A crash, or a series of crashes with the same cause.
+                  properties:
+                    cause:
+                      description: "Human-readable cause: the exit code, or `out of memory` with the container's limit."
+                      type: string
+                    container:
+                      description: Name of the container.
+                      type: string
+                    count:
+                      description: Number of crashes in the series.
+                      format: uint32
+                      minimum: 0.0
+                      type: integer
+                    exitCode:
+                      description: Exit code of the container.
+                      format: int32
+                      type: integer
+                    revision:
+                      description: Revision that the pod was running, as numbered in `history`.
+                      format: uint32
+                      minimum: 0.0
+                      nullable: true
+                      type: integer
+                    time:
+                      description: Time of the crash, or of the last one in a series.
+                      format: date-time
+                      type: string
+                  required:
+                  - cause
+                  - container
+                  - count
+                  - exitCode
+                  - time
+                  type: object
+                type: array
               group:
                 description: State of the validator in the Raft group. Absent for miners.
                 nullable: true
@@ -5014,6 +5055,12 @@ spec:
                     type: integer
                   role:
                     description: "Role in the group: `leader`, `follower`, `candidate`, `learner`, or `none` if the validator is not a member."
+                    type: string
+                  sharedRole:
+                    description: >-
+                      The same as `role`, but absent while the group has only this validator and its
+                      store is empty.
+                    nullable: true
                     type: string
                   term:
                     description: Raft term, as reported by this validator.
@@ -5113,6 +5160,7 @@ spec:
                       - MigrationReverted
                       - RestoreUnconfirmed
                       - BackingUp
+                      - ShellOpen
                       - WaitingForData
                       - RestoringStore
                       type: string

@@ -220,8 +220,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "The chain endpoint's rate limit is too low for your validators and miners"
-          description: "Metagraphs are stale and chain calls may time out. Run your own subtensor node."
+          summary: "Reading the chain is slow or rate-limited"
+          description: "Metagraphs are stale and chain calls may time out. Unless the server is overloaded, run your own subtensor node."
           runbook_url: docs/runbooks/MyceliumEndpointInsufficient.md
       - alert: MyceliumOperatorDown
         expr: >-

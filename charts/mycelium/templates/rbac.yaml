@@ -29,7 +29,8 @@
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
     verbs: [get, create, patch, update]
-  # The last lines of a failed pod go into a Secret. A policy below keeps the operator from writing others.
+  # Each sidecar gets the right to read its own pod's log. The last lines of a failed pod go into a Secret, and a policy below
+  # keeps the operator from writing others.
   - apiGroups: [""]
     resources: [pods/log]
     verbs: [get]

@@ -45,6 +45,10 @@ pub const SETTINGS_HASH: &str = "mycelium.network/settings-hash";
 pub const SIDECAR_IMAGE: &str = "mycelium.network/sidecar-image";
 /// Pod annotation with the git commit that `spec.source` resolved to, as `URL:REF@COMMIT`.
 pub const SOURCE: &str = "mycelium.network/source";
+/// Pod annotation with the name of the container whose log the sidecar archives.
+pub const ARCHIVED_CONTAINER: &str = "mycelium.network/archived-container";
+/// Pod annotation with the line that marks the start of the pod's log: its revision, and why it was created.
+pub const LOG_NOTE: &str = "mycelium.network/log-note";
 
 /// Name of the volume that keeps an imported pod from starting until its data is in place.
 pub const FIRST_START_VOLUME: &str = "first-start";

@@ -236,6 +236,8 @@ pub mod reason {
     pub const RESTORE_UNCONFIRMED: &str = "RestoreUnconfirmed";
     /// A backup is copying the volumes. If the backup is killed, its hold ends within a minute.
     pub const BACKING_UP: &str = "BackingUp";
+    /// `kubectl mycelium shell` has the files open. If that command is killed, its hold ends within a minute.
+    pub const SHELL_OPEN: &str = "ShellOpen";
     /// The data of an imported validator or miner has not arrived yet.
     pub const WAITING_FOR_DATA: &str = "WaitingForData";
     /// A restore is loading the store, for which only the sidecar runs. This counts as a failure after 15 minutes.
@@ -271,6 +273,8 @@ pub mod reason {
     pub const IMAGE_NOT_FOUND: &str = "ImageNotFound";
     /// A tag looks like a newer version in the range of `updates.versions`, but is not installed. The message names it.
     pub const TAG_SKIPPED: &str = "TagSkipped";
+    /// `source.ref` is the hash of a git commit, so no newer commit is installed.
+    pub const PINNED: &str = "Pinned";
     /// The registry is not responding.
     pub const REGISTRY_UNREACHABLE: &str = "RegistryUnreachable";
     /// The registry is rate-limiting the operator.

@@ -9,7 +9,13 @@ pub const SETS_DIR: &str = "/var/run/mycelium-files";
 
 /// The pod's volume for `spec.state`.
 pub const DATA_VOLUME: &str = "mycelium-data";
-/// Prefix of that volume's PVC name, which continues with the pod name. Standbys and failovers append
+/// The pod's volume with the hotkey.
+pub const HOTKEY_VOLUME: &str = "mycelium-hotkey";
+/// The pod's volume for the sidecar's data.
+pub const SIDECAR_VOLUME: &str = "mycelium-state";
+/// Where the sidecar mounts that volume.
+pub const SIDECAR_DIR: &str = "/var/lib/mycelium";
+/// Prefix of the PVC name of [`DATA_VOLUME`], which continues with the pod name. Standbys and failovers append
 /// `.REPLICA.GENERATION`.
 pub const DATA_CLAIM_PREFIX: &str = "data-";
 /// The sidecar's user and group, and the default `fsGroup` of a pod.

@@ -26,8 +26,12 @@ pub const KEY: &str = "holds.v1.json";
 pub const HELD: &str = "mycelium.network/held";
 /// Label on each temporary pod that mounts a workload's volumes. Its value is the name of the workload's own pod.
 pub const FILES_OF: &str = "mycelium.network/files-of";
-/// How long a backup's hold lasts without a renewal. The operator measures this time on its own clock.
-pub const BACKUP_EXPIRY: Duration = Duration::from_mins(1);
+/// Label that says what a temporary pod is for.
+pub const PURPOSE: &str = "mycelium.network/purpose";
+/// The value of [`PURPOSE`] for the pod of a shell.
+pub const SHELL_PURPOSE: &str = "Shell";
+/// How long the hold of a backup or a shell lasts without a renewal. The operator measures this on its own clock.
+pub const EXPIRY: Duration = Duration::from_mins(1);
 
 /// Why the subnet's code may not run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
@@ -40,6 +44,8 @@ pub enum HoldReason {
     RestoreUnconfirmed,
     /// A backup is copying the volumes.
     BackingUp,
+    /// A shell has the files of a stopped validator or miner open.
+    ShellOpen,
     /// The data of an imported validator or miner has not arrived yet.
     WaitingForData,
     /// A restore is loading the store, for which only the sidecar runs.
@@ -58,7 +64,7 @@ pub struct Hold {
     pub owner: String,
     /// When the hold was taken, by its owner's clock.
     pub since: Timestamp,
-    /// Counts the renewals of a backup's hold.
+    /// Counts the renewals of a hold that expires.
     #[serde(default)]
     pub renewals: u64,
     /// While waiting for data: the destinations of the copies that have begun, but not finished.
@@ -136,9 +142,15 @@ impl HoldReason {
             Self::MigrationReverted => reason::MIGRATION_REVERTED,
             Self::RestoreUnconfirmed => reason::RESTORE_UNCONFIRMED,
             Self::BackingUp => reason::BACKING_UP,
+            Self::ShellOpen => reason::SHELL_OPEN,
             Self::WaitingForData => reason::WAITING_FOR_DATA,
             Self::RestoringStore => reason::RESTORING_STORE,
         }
+    }
+
+    /// Returns whether the hold ends after [`EXPIRY`], unless its command renews it.
+    pub fn expires(self) -> bool {
+        matches!(self, Self::BackingUp | Self::ShellOpen)
     }
 
     /// Returns whether the workload keeps a placeholder pod under this hold, instead of having no pod.
@@ -157,6 +169,7 @@ impl HoldReason {
                 "was restored from a backup, so the old server may be running with the same hotkey"
             }
             Self::BackingUp => "is stopped for a backup",
+            Self::ShellOpen => "has its files open in `kubectl mycelium shell`",
             Self::WaitingForData => "is waiting for its data",
             Self::RestoringStore => "is waiting until its store is restored",
         }
@@ -171,6 +184,7 @@ impl HoldReason {
                 "turn that server off, and repeat `kubectl mycelium restore all` with --old-server-is-off".into()
             }
             Self::BackingUp => "wait for the backup. If the backup was killed, its hold ends within a minute".into(),
+            Self::ShellOpen => "exit that shell. If it was killed, its hold ends within a minute".into(),
             Self::WaitingForData => format!(
                 "finish `kubectl mycelium adopt`, or run `kubectl mycelium copy` and then `kubectl mycelium start {workload}`"
             ),
@@ -212,4 +226,10 @@ impl Holds {
 /// Returns the name of the ConfigMap that stores the holds. `pod` is the name of the workload's pod.
 pub fn config_map(pod: &str) -> String {
     format!("{pod}-{SUFFIX}")
+}
+
+/// Returns the name of the ConfigMap in which the operator answers a shell's hold. The hold's ID is the key of the spec
+/// that the workload's next pod would have.
+pub fn shell_config_map(pod: &str) -> String {
+    format!("{pod}-next-pod")
 }

@@ -601,6 +601,13 @@ pub struct NetworkGroupStatus {
     pub members: Vec<MemberStatus>,
 }
 
+impl NetworkGroupStatus {
+    /// Returns whether nothing depends on the group, because it has one member and its store is empty.
+    pub fn is_unused(&self) -> bool {
+        self.members.len() <= 1 && self.voters.len() <= 1 && self.joined_through.is_empty() && !self.has_keys
+    }
+}
+
 /// A voting member of the group.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]

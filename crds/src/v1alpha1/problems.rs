@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use super::conditions::{self as c, reason};
 use super::hold::{HoldReason, HoldStatus};
 use super::week::FallCause;
-use super::{NeuronStatus, Phase, WorkloadStatus};
+use super::{NeuronStatus, Outcome, Phase, WorkloadStatus};
 
 /// Block time on mainnet.
 pub const BLOCK_SECONDS: u64 = 12;
@@ -143,6 +143,17 @@ impl WorkloadStatus {
     pub fn condition(&self, type_: &str) -> Option<&Condition> {
         self.conditions.iter().find(|condition| condition.type_ == type_)
     }
+
+    /// Estimates when the chain reaches a block, from the age of the last weights.
+    pub fn time_of_block(&self, block: u64, now: Timestamp) -> Option<Timestamp> {
+        let neuron = self.neuron.as_ref()?;
+        let current = match weights_age(neuron, now) {
+            Some((_, age)) => neuron.last_weights_block + age,
+            None => neuron.block,
+        };
+        let seconds = block.saturating_sub(current).saturating_mul(BLOCK_SECONDS);
+        now.checked_add(std::time::Duration::from_secs(seconds)).ok()
+    }
 }
 
 /// The reasons for which a change will not reach the pod soon.
@@ -251,11 +262,20 @@ pub fn rank(workload: &WorkloadStatus, is_validator: bool, now: Timestamp) -> Ve
     ];
     let mut problems: Vec<Problem> = Vec::new();
     for problem in candidates.into_iter().flatten() {
+        if [reason::ROLLED_BACK, reason::UPDATE_FAILED].contains(&&*problem.reason) && is_only_undone(workload) {
+            continue;
+        }
         if problems.iter().all(|earlier| earlier.reason != problem.reason) {
             problems.push(problem);
         }
     }
     problems
+}
+
+/// Returns whether the pod only lacks changes that the user has undone, which needs no attention.
+pub fn is_only_undone(workload: &WorkloadStatus) -> bool {
+    let mut barred = workload.history.iter().filter(|entry| entry.result.is_barred()).peekable();
+    barred.peek().is_some() && barred.all(|entry| entry.result == Outcome::Final)
 }
 
 /// Returns when a hold starts to count as a failure. Only a restore's does, because it stays after an interruption

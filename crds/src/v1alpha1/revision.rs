@@ -146,3 +146,11 @@ pub struct RevisionStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retry_block: Option<u64>,
 }
+
+/// Shortens an image reference to the last part of its name, its tag and the start of its digest. A git commit that
+/// was not found through a branch or tag has no tag.
+pub fn short_image(image: &str) -> String {
+    let name = image.rsplit('/').next().unwrap_or(image);
+    let Some((name, digest)) = name.split_once('@') else { return name.into() };
+    format!("{}@{:.7}", name.trim_end_matches(":HEAD"), digest.trim_start_matches("sha256:"))
+}

@@ -7,6 +7,8 @@ use serde::{Deserialize, Serialize};
 pub const WORK_TREE: &str = "/code/subnet";
 /// Persistent home directory of the containers that run `spec.source`.
 pub const HOME: &str = "/code/home";
+/// Directory of the installer, which also starts the commands of the containers that run `spec.source`.
+pub const INSTALLER_DIR: &str = "/var/run/mycelium-installer";
 /// Name of the init container that fetches the git commit.
 pub const FETCH: &str = "mycelium-fetch";
 /// Name of the init container that installs the git commit.
@@ -28,8 +30,9 @@ pub struct SourceSpec {
     /// is a commit hash.
     #[schemars(length(min = 1, max = 512))]
     pub repository: String,
-    /// Branch, tag or full commit hash to run. If `updates` is set, the pod tracks this ref. Otherwise the ref is
-    /// only resolved once, and the pod stays on its last working commit. Default: the default branch.
+    /// Branch, tag or commit hash to run. The hash can be short if the commit is in the history. If `updates` is set,
+    /// the pod tracks a branch or tag. Otherwise the ref is only resolved once, and the pod stays on its last working
+    /// commit. Default: the default branch.
     #[serde(rename = "ref", default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 200))]
     pub git_ref: Option<String>,
@@ -107,6 +110,11 @@ impl SourceSpec {
 /// Whether a text is the full hash of a commit.
 pub fn is_commit(text: &str) -> bool {
     matches!(text.len(), 40 | 64) && text.bytes().all(|byte| byte.is_ascii_hexdigit())
+}
+
+/// Returns whether `name` is the full hash `commit`, or its first seven or more digits.
+pub fn abbreviates(name: &str, commit: &str) -> bool {
+    name.len() >= 7 && is_commit(commit) && commit.starts_with(&name.to_lowercase())
 }
 
 /// Whether a text can be the name of a branch or tag. The status writes a commit as `URL:NAME@HASH`, so it has no `@`.

@@ -9,7 +9,8 @@ use super::hold::HoldStatus;
 use super::problems::Problem;
 use super::week::WeekStatus;
 use super::{
-    CheckpointStatus, Phase, ReplicaStatus, RequestsStatus, RevisionStatus, UpdatesStatus, WalletStatus, WatchdogStatus,
+    CheckpointStatus, CrashStatus, Phase, ReplicaStatus, RequestsStatus, RevisionStatus, UpdatesStatus, WalletStatus,
+    WatchdogStatus,
 };
 
 /// Observed state of the Validator or Miner. Chain data is updated even while the pod is stopped.
@@ -49,6 +50,9 @@ pub struct WorkloadStatus {
     /// The last 10 revisions, oldest first, plus the running revision if it is older.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub history: Vec<RevisionStatus>,
+    /// The last 10 crashes within 30 days, oldest first, including those of earlier pods.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub crashes: Vec<CrashStatus>,
     /// SS58 address of the hotkey in use.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hotkey: Option<String>,
@@ -256,6 +260,9 @@ pub struct SidecarStatus {
 pub struct GroupMemberStatus {
     /// Role in the group: `leader`, `follower`, `candidate`, `learner`, or `none` if the validator is not a member.
     pub role: String,
+    /// The same as `role`, but absent while the group has only this validator and its store is empty.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub shared_role: Option<String>,
     /// Name of the Network tier that ranks this validator in elections. Absent if the validator is in no tier.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tier: Option<String>,

@@ -29,7 +29,7 @@ use super::{
     printcolumn(name = "Permit", type_ = "boolean", json_path = ".status.neuron.validatorPermit"),
     printcolumn(name = "VTrust", type_ = "string", json_path = ".status.neuron.vtrust"),
     printcolumn(name = "Weights-Age", type_ = "date", json_path = ".status.neuron.lastWeightsTime"),
-    printcolumn(name = "Role", type_ = "string", json_path = ".status.group.role"),
+    printcolumn(name = "Role", type_ = "string", json_path = ".status.group.sharedRole"),
     printcolumn(name = "Axon", type_ = "string", json_path = ".status.neuron.axon.endpoint"),
     printcolumn(name = "Pending", type_ = "string", json_path = ".status.pod.pending"),
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"),

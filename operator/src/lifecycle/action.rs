@@ -1,20 +1,20 @@
 //! Chooses the action that brings the pod to the target revision.
 
-use crds::v1alpha1::{Change, Outcome, Phase};
+use crds::v1alpha1::{Change, Outcome, Phase, short_image};
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
 
 use super::assess::{Assessment, Finding};
 use super::download::{self, Progress};
 use super::facts::Facts;
-use super::history::{Entry, History};
+use super::history::{Entry, History, images_of};
 use super::target::{Candidate, Target};
 use super::{files, requests, serving};
 use crate::model::revision::{Revision, SharedRevision};
 use crate::model::{labels, pod_health};
 use crate::resources::download::Pulls;
 use crate::resources::pod::prefer_kube_node;
-use crate::resources::source;
+use crate::resources::{log_archive, source};
 use crate::rollout::decide::DisruptionReason;
 
 #[derive(Debug)]
@@ -185,6 +185,7 @@ fn awaits_new_pull(entry: &Entry, pod: &Pod) -> bool {
 /// 1. Use the working pod's sidecar image and Network settings, if the current ones must not be used yet.
 /// 2. Add the last working pod as a fallback, in case the API server rejects the new one.
 /// 3. Prefer the Kubernetes node that already has the pod's volumes or images.
+/// 4. Have the sidecar archive the pod's log.
 fn create(facts: &Facts<'_>, history: &History, target: &Target, chosen: &Candidate) -> Action {
     let revision = Revision::of(&chosen.pod);
     // These candidates are based on the last working pod instead of the spec. The final one is that pod unchanged.
@@ -204,7 +205,10 @@ fn create(facts: &Facts<'_>, history: &History, target: &Target, chosen: &Candid
     if let Some(&working) = recorded.last()
         && Revision::of(working) != Revision::of(&pod)
     {
-        fallback = Some(Box::new(files::complete(facts, history, None, working)));
+        let mut working = files::complete(facts, history, None, working);
+        let number = history.working.as_ref().map_or(1, |working| working.number);
+        archive_log(facts, &mut working, (number, "in place of a newer pod that cannot be created".into()));
+        fallback = Some(Box::new(working));
     }
 
     let mut kube_node = facts.workload.preferred_kube_node.as_ref().or(facts.moved_from);
@@ -212,7 +216,42 @@ fn create(facts: &Facts<'_>, history: &History, target: &Target, chosen: &Candid
         kube_node = history.machine.as_ref();
     }
     let pod = prefer_kube_node(pod, kube_node);
-    Action::Create { pod: Box::new(files::complete(facts, history, chosen.entry_in(history), &pod)), fallback }
+    let mut pod = files::complete(facts, history, chosen.entry_in(history), &pod);
+    let (number, mut reason) = origin(history, target, chosen, &pod);
+    let last_pod = facts.workload.status.week.as_ref().and_then(|week| week.pod.as_ref());
+    if last_pod.is_some_and(|last| last.revision == Some(number)) {
+        reason = "restart".into();
+    }
+    archive_log(facts, &mut pod, (number, reason));
+    Action::Create { pod: Box::new(pod), fallback }
+}
+
+/// Returns the revision number of a new pod, and why that revision runs.
+fn origin(history: &History, target: &Target, chosen: &Candidate, pod: &Pod) -> (u32, String) {
+    if let Some(working) = &history.working
+        && working.revision() == Revision::of(pod)
+    {
+        // The entry of an undone release is no candidate any more.
+        let newer = history.entries.iter().rfind(|entry| entry.is_barred() && entry.number > working.number);
+        return match target.barred_by(history).next().or(newer) {
+            Some(barred) => (working.number, format!("rolled back from revision {}", barred.number)),
+            None => (working.number, "restart".into()),
+        };
+    }
+    let reason = match chosen.change {
+        Some(Change::Edit) => "edit",
+        Some(Change::Release | Change::Tag) => "update",
+        Some(Change::EditAndRelease) => "edit and update",
+        Some(Change::Shared) => "Network or sidecar change",
+        Some(Change::First | Change::Unknown) | None => "no pod has worked yet",
+    };
+    // The history only records a new revision once its pod exists.
+    (chosen.entry.unwrap_or(history.next_number()), reason.into())
+}
+
+fn archive_log(facts: &Facts<'_>, pod: &mut Pod, (number, reason): (u32, String)) {
+    let code = images_of(pod).first().map_or_default(|image| short_image(image));
+    log_archive::add(facts.workload, pod, format!("new pod: revision {number} ({reason}), {code}"));
 }
 
 /// Returns whether `revision` has a Network or sidecar change that has yet to work on another workload. A pod that is

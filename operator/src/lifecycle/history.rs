@@ -6,6 +6,7 @@
 
 use std::sync::Arc;
 
+use crds::v1alpha1::source::abbreviates;
 use crds::v1alpha1::{Change, Outcome, Proof, SourceSpec};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Container, Pod};
@@ -254,6 +255,16 @@ impl History {
         self.updates.iter().cloned().chain(self.working_updates()).find(|update| update.template == template)
     }
 
+    /// Returns the git commit to which the ref pins a source: a full hash, or the start of one that has run. A git
+    /// server cannot look up a short hash.
+    pub(crate) fn pinned_commit(&self, source: &SourceSpec) -> Option<String> {
+        let name = source.git_ref.as_ref()?;
+        let updates = self.updates.iter().chain(self.entries.iter().flat_map(|entry| &entry.updates));
+        let mut known =
+            updates.filter(|update| update.is_commit()).filter_map(|update| update.image.rsplit('@').next());
+        source.commit().or_else(|| known.find(|commit| abbreviates(name, commit)).map(String::from))
+    }
+
     pub(super) fn get(&self, number: u32) -> Option<&Entry> {
         self.entries.iter().find(|entry| entry.number == number)
     }
@@ -289,9 +300,13 @@ impl History {
         Some(failed.revision.shared.clone())
     }
 
+    pub(super) fn next_number(&self) -> u32 {
+        self.entries.last().map_or(1, |last| last.number + 1)
+    }
+
     /// Adds an entry, drops the oldest entries beyond the limit, and returns the new entry's number.
     pub(super) fn push(&mut self, entry: Entry) -> u32 {
-        let number = self.entries.last().map_or(1, |last| last.number + 1);
+        let number = self.next_number();
         self.entries.push(Entry { number, ..entry });
         self.drop_oldest(|entry| !entry.is_open());
         self.drop_oldest(|entry| entry.outcome == Outcome::Final);

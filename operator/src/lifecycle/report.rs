@@ -138,6 +138,10 @@ fn behind(facts: &Facts<'_>, history: &History, target: &Target, action: &Action
         return None;
     }
     let entry = history.get(target.barred().iter().rfind(|candidate| candidate.is_from_spec)?.entry?)?;
+    if entry.outcome == Outcome::Final {
+        let message = format!("the edit in the spec does not run: {}", explain(facts, entry, "edit the spec again"));
+        return Some((reason::ROLLED_BACK, message));
+    }
     let (what, fix) = if entry.change == Change::Tag {
         ("image, because its tag now points to one that", "specify another image, set spec.updates")
     } else {
@@ -180,6 +184,10 @@ fn updates(
             let rest = explain(facts, entry, "wait for the next release");
             Verdict::no(reason::UPDATE_FAILED, format!("{names} was rolled back: {rest}"))
         }
+        _ if let Some(commit) = pinned_commit(facts, history) => {
+            let message = format!("source.ref pins the git commit {commit}: name a branch or a tag to get updates");
+            Verdict { reason: reason::PINNED.into(), ..Verdict::yes(message) }
+        }
         _ if on_trial.is_empty() || history.working.is_none() => up_to_date(facts),
         _ => Verdict::no(reason::UPDATING, format!("updating to {on_trial}, which has not yet shown that it works")),
     };
@@ -193,6 +201,15 @@ fn updates(
         failed: failed_images(history, &running),
     };
     Some((status, verdict))
+}
+
+/// Returns the git commit that `source.ref` names, unless the workload also follows images.
+fn pinned_commit(facts: &Facts<'_>, history: &History) -> Option<String> {
+    let spec = &facts.workload.spec;
+    if Followed::of(spec).ok()?.len() > 1 {
+        return None;
+    }
+    history.pinned_commit(spec.source.as_ref()?)
 }
 
 /// Returns the condition `ImageCurrent` for a pod that has nothing to install.

@@ -298,3 +298,31 @@ fn failure(container: &ContainerStatus) -> Option<String> {
 pub(crate) fn is_failing(pod: &Pod) -> bool {
     matches!(fault(pod), Some((reason::POD_FAILING, _)))
 }
+
+/// Returns the message for a container that has failed again, and whose back-off the kubelet does not report yet. The
+/// status uses this, while a trial waits for the back-off.
+pub(crate) fn repeated_failure(pod: &Pod) -> Option<String> {
+    main_containers(pod).filter(|container| container.restart_count >= 2).find_map(|container| {
+        let end = container.state.as_ref()?.terminated.as_ref().filter(|end| end.exit_code != 0)?;
+        let is_short = duration(end).is_some_and(|lasted| lasted < RECOVERED_AFTER);
+        (is_short && pod.metadata.deletion_timestamp.is_none()).then(|| failed_end(container, end))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn third_quick_crash_is_a_failure_before_its_back_off_shows() {
+        for (restarts, started, expected) in [(2, 59, true), (1, 59, false), (9, 0, false)] {
+            let time = |minute| format!("2027-01-08T10:{minute:02}:00Z");
+            let end = json!({ "exitCode": 1, "startedAt": time(started), "finishedAt": time(59) });
+            let container = json!({ "name": "main", "restartCount": restarts, "state": { "terminated": end } });
+            let pod = serde_json::from_value(json!({ "status": { "containerStatuses": [container] } })).unwrap();
+            assert_eq!(repeated_failure(&pod).is_some(), expected, "{restarts} restarts");
+        }
+    }
+}

@@ -11,7 +11,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use crate::model::conditions::Verdict;
 use crate::probes::chains::ChainState;
 
-/// Reason: calls are delayed or rejected by the endpoint's rate limit.
+/// Reason: calls are slow, or are rejected by the endpoint's rate limit.
 const BUDGET_SHORT: &str = "BudgetShort";
 
 /// Duration of a chain read at which `EndpointSufficient` becomes false. The gateway's `budget_short` metric uses the
@@ -24,13 +24,19 @@ const FAST: Duration = Duration::from_secs(2);
 pub(super) fn endpoint_sufficient(chain: &ChainState, before: &[Condition]) -> Verdict {
     let on_record = before.iter().find(|condition| condition.type_ == ENDPOINT_SUFFICIENT).map(Verdict::on_record);
     let is_refused = chain.problem.as_ref().is_some_and(|problem| problem.reason == "RateLimited");
-    if is_refused || chain.refresh_time >= Some(SLOW) {
+    if is_refused {
         let message = "calls are delayed by the endpoint's rate limit, \
             so metagraphs are stale and the subnet's code can time out: run your own subtensor node, \
             or use an endpoint with a higher limit";
         return Verdict::no(BUDGET_SHORT, message);
     }
     match (chain.refresh_time, on_record) {
+        (Some(took), _) if took >= SLOW => {
+            let message = "reading the chain takes 10 seconds or more, so metagraphs are stale and the subnet's code \
+                can time out: check with `kubectl mycelium top` whether the server is overloaded, and otherwise run \
+                your own subtensor node or use a faster endpoint";
+            Verdict::no(BUDGET_SHORT, message)
+        }
         (None, on_record) => on_record.unwrap_or_else(|| Verdict::unknown("the chain has not been read yet")),
         (Some(took), Some(short)) if took > FAST && short.reason == BUDGET_SHORT => short,
         (Some(_), _) => Verdict::yes("the endpoint answers in time"),
@@ -50,6 +56,7 @@ mod tests {
         let statuses = [None, Some(5), Some(10), Some(5), None, Some(1)].map(|seconds| {
             let chain = ChainState { refresh_time: seconds.map(Duration::from_secs), ..ChainState::default() };
             let verdict = endpoint_sufficient(&chain, &before);
+            assert!(!verdict.message.contains("rate limit"), "a slow read does not show its cause");
             before = conditions(&before, [(ENDPOINT_SUFFICIENT, verdict.clone())], None, jiff::Timestamp::MIN);
             verdict.status
         });

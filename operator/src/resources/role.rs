@@ -1,4 +1,4 @@
-//! The Role of a workload's sidecar. It only allows reading and renewing the signing Lease.
+//! The Role of a workload's sidecar. It only allows renewing the signing Lease, and reading the pod's own log.
 
 use k8s_openapi::api::rbac::v1::{PolicyRule, Role};
 
@@ -6,14 +6,15 @@ use super::owned_meta;
 use crate::model::workload::Workload;
 
 pub(crate) fn role(workload: &Workload, lease: &str) -> Role {
-    Role {
-        metadata: owned_meta(workload, workload.key.object_name()),
-        rules: Some(vec![PolicyRule {
-            api_groups: Some(vec!["coordination.k8s.io".into()]),
-            resources: Some(vec!["leases".into()]),
-            resource_names: Some(vec![lease.to_owned()]),
-            verbs: vec!["get".into(), "update".into()],
-            ..PolicyRule::default()
-        }]),
-    }
+    let rule = |group: &str, resource: &str, name: &str, verbs: &[&str]| PolicyRule {
+        api_groups: Some(vec![group.into()]),
+        resources: Some(vec![resource.into()]),
+        resource_names: Some(vec![name.into()]),
+        verbs: verbs.iter().map(ToString::to_string).collect(),
+        ..PolicyRule::default()
+    };
+    let pod = workload.key.object_name();
+    let rules =
+        vec![rule("coordination.k8s.io", "leases", lease, &["get", "update"]), rule("", "pods/log", &pod, &["get"])];
+    Role { metadata: owned_meta(workload, pod), rules: Some(rules) }
 }

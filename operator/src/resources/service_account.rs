@@ -1,4 +1,4 @@
-//! A workload's ServiceAccount. It can only access the hotkey's Lease, and by default only the sidecar has its token.
+//! A workload's ServiceAccount. It has the permissions of [`super::role`], and by default only the sidecar has its token.
 
 use k8s_openapi::api::core::v1::ServiceAccount;
 

@@ -9,7 +9,7 @@ use std::path::Path;
 use std::sync::LazyLock;
 
 use crds::v1alpha1::SourceSpec;
-use crds::v1alpha1::source::WORK_TREE;
+use crds::v1alpha1::source::{INSTALLER_DIR, WORK_TREE};
 use k8s_openapi::api::core::v1::{
     ConfigMap, ConfigMapVolumeSource, Container, EmptyDirVolumeSource, EnvVar, EnvVarSource, Pod, PodSpec,
     SecretKeySelector, Volume, VolumeMount,
@@ -50,7 +50,6 @@ pub(super) const ROOT: &str = "/code";
 /// neither `PATH` nor another variable in the template points to these files.
 pub(super) const ROOT_OF_FETCH: &str = "/var/run/mycelium-code";
 const INSTALLER_VOLUME: &str = "mycelium-installer";
-const INSTALLER_DIR: &str = "/var/run/mycelium-installer";
 const FETCHED_VOLUME: &str = "mycelium-fetched";
 const FETCHED_DIR: &str = "/var/run/mycelium-fetched";
 pub(super) const ORIGIN_ENV: &str = "SOURCE_ORIGIN";

@@ -4,11 +4,12 @@ use crds::v1alpha1::hold::{self, HELD, Hold, HoldReason, Holds};
 
 use super::*;
 
-pub(super) const REASONS: [HoldReason; 6] = [
+pub(super) const REASONS: [HoldReason; 7] = [
     HoldReason::Restoring,
     HoldReason::MigrationReverted,
     HoldReason::RestoreUnconfirmed,
     HoldReason::BackingUp,
+    HoldReason::ShellOpen,
     HoldReason::WaitingForData,
     HoldReason::RestoringStore,
 ];
@@ -23,7 +24,7 @@ impl World {
         Holds::read(&serde_json::from_value(record["data"].take()).unwrap()).unwrap()
     }
 
-    /// Takes a hold. A backup is killed right away, so its hold is left to expire.
+    /// Takes a hold. A backup or a shell is killed right away, so its hold is left to expire.
     pub(super) fn take_hold(&self, name: &str, kind: &str, reason: HoldReason) {
         self.log(format!("user: holds {name} as {reason:?}"));
         *self.holds_taken.lock().entry(name.to_owned()).or_default() += 1;
@@ -40,10 +41,10 @@ impl World {
         self.server.put(&path, record);
     }
 
-    /// Releases every hold except that of a backup.
+    /// Releases every hold except those that expire.
     pub(super) fn release_holds(&self, name: &str, kind: &str) {
         let mut holds = self.holds(name, kind);
-        holds.holds.retain(|hold| hold.reason == HoldReason::BackingUp);
+        holds.holds.retain(|hold| hold.reason.expires());
         change(&self.server, &record_path(name, kind), |record| record["data"] = json!(holds.to_data()));
     }
 

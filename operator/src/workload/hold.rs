@@ -38,8 +38,8 @@ pub(crate) struct HoldState {
     pub(crate) active_replica: Option<u8>,
     /// Why the record cannot be read, and how to fix that.
     pub(crate) unreadable: Option<String>,
-    /// How long a backup's hold lasts without another renewal. Zero once it has expired.
-    pub(crate) backup_expires_in: Option<Duration>,
+    /// How long each hold that expires lasts without another renewal. Zero once it has expired.
+    pub(crate) expires_in: Vec<(HoldReason, Duration)>,
 }
 
 impl HoldState {

@@ -34,6 +34,7 @@ mod placeholders;
 mod pods;
 mod policies;
 mod records;
+mod shell;
 mod standbys;
 
 pub(crate) use records::RecordStep;
@@ -98,6 +99,23 @@ fn plan_steps(workload: &Workload, observed: &Observed, default_image: &DefaultI
     }
     let Some(network) = observed.network.as_deref() else { return plan_only(Vec::new(), &facts, observed) };
     let Some(lease) = SigningLease::of(workload, observed) else { return plan_only(Vec::new(), &facts, observed) };
+    let running_config_version = observed.pod.as_ref().and_then(config_version_of);
+    let context = PodContext {
+        network,
+        default_image,
+        lease: &lease.name,
+        hotkey_id: &lease.hotkey_id,
+        claim: &observed.claim_name,
+        config_version: observed.config_version.as_deref().or(running_config_version),
+        settings: objects::observed_settings(workload, observed),
+    };
+    if let Some(hold) = observed.holds.get(HoldReason::ShellOpen)
+        && blocked == Some(BlockedReason::Suspended)
+    {
+        let mut steps = remove_pods(observed);
+        steps.extend(shell::steps(&facts, observed, network, &pod(workload, context), hold));
+        return plan_only(steps, &facts, observed);
+    }
     if let Some(blocked) = blocked {
         return plan_blocked(&blocked, &facts, observed, network, &lease);
     }
@@ -112,16 +130,6 @@ fn plan_steps(workload: &Workload, observed: &Observed, default_image: &DefaultI
 
     let steps = objects::of_spec(workload, observed, network, hotkey, &lease);
 
-    let running_config_version = observed.pod.as_ref().and_then(config_version_of);
-    let context = PodContext {
-        network,
-        default_image,
-        lease: &lease.name,
-        hotkey_id: &lease.hotkey_id,
-        claim: &observed.claim_name,
-        config_version: observed.config_version.as_deref().or(running_config_version),
-        settings: objects::observed_settings(workload, observed),
-    };
     let asked = pod(workload, context);
     let repair = active::repair(workload, observed, &lease, now);
     let plan = plan_pods(steps, &Facts { asked: Some(&asked), may_replace: true, repair, ..facts }, observed, &lease);

@@ -144,7 +144,7 @@ fn requeue_delay(
     delays.extend(status::wallet::recheck(status));
     delays.extend(status::checkpoint::recheck(status));
     delays.extend(status::holds::recheck(status, now));
-    delays.extend(observed.holds.backup_expires_in.filter(|delay| !delay.is_zero()));
+    delays.extend(observed.holds.expires_in.iter().map(|(_, delay)| *delay).filter(|delay| !delay.is_zero()));
     delays.extend(outcome.requeue_after);
 
     let resync = RESYNC.mul_f64(rand::random_range(1.0 - RESYNC_JITTER..=1.0 + RESYNC_JITTER));

@@ -25,6 +25,7 @@ use crate::workload::unsupported;
 
 mod axon;
 pub(crate) mod checkpoint;
+mod crashes;
 pub(crate) mod holds;
 pub(crate) mod losses;
 mod ready;
@@ -59,6 +60,7 @@ pub(crate) fn workload_status(
         phase: lifecycle.phase,
         revision: lifecycle.revision,
         history: lifecycle.history.clone(),
+        crashes: crashes::status(&workload.status.crashes, observed.pod.as_ref(), lifecycle.revision, now),
         problems: Vec::new(),
         holds: holds::status(workload, observed, now),
         conditions: conditions(&workload.status.conditions, verdicts, workload.generation, now),
@@ -76,7 +78,7 @@ pub(crate) fn workload_status(
         unsupported_sidecars: unsupported::images(workload, observed),
         group: match &observed.sidecar {
             PollResult::NotPolled => workload.status.group.clone(),
-            answer => answer.body().and_then(group_status),
+            answer => answer.body().and_then(|sidecar| group_status(sidecar, observed)),
         },
         pod: observed.pod.as_ref().map(|pod| pod_status(pod, up_to_date)),
         replicas: replicas::replicas(observed),
@@ -136,11 +138,14 @@ fn sidecar_status(sidecar: &StatusBody) -> SidecarStatus {
     }
 }
 
-fn group_status(sidecar: &StatusBody) -> Option<GroupMemberStatus> {
+fn group_status(sidecar: &StatusBody, observed: &Observed) -> Option<GroupMemberStatus> {
     let group = sidecar.group.as_ref()?;
+    let of_network = observed.network.as_ref().and_then(|network| network.status.as_ref()?.group.as_ref());
+    let is_used = of_network.is_some_and(|group| !group.is_unused());
     let own_weight = group.weights.iter().find(|weight| weight.hotkey == sidecar.hotkey);
     Some(GroupMemberStatus {
         role: role_name(group.role).into(),
+        shared_role: is_used.then(|| role_name(group.role).into()),
         tier: own_weight.and_then(|weight| weight.tier.clone()),
         leader: group.leader.map(|leader| leader.to_string()),
         node_id: group.node_id.to_string(),

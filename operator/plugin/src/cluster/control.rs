@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result};
 use crds::v1alpha1::GROUP;
 use crds::v1alpha1::annotations::FIRST_START;
-use crds::v1alpha1::hold::{self, BACKUP_EXPIRY, FILES_OF, HoldReason, HoldStatus, Holds};
+use crds::v1alpha1::hold::{self, EXPIRY, FILES_OF, HoldReason, HoldStatus, Holds};
 use k8s_openapi::api::core::v1::ConfigMap;
 use serde_json::json;
 
@@ -21,8 +21,8 @@ use super::target::Target;
 use super::wait::{Progress, Timeout};
 use crate::host;
 
-/// How often a backup renews its hold. Several renewals in a row can fail before the hold expires.
-const RENEWAL: Duration = Duration::from_secs(BACKUP_EXPIRY.as_secs() / 6);
+/// How often a backup or a shell renews its hold. Several renewals in a row can fail before the hold expires.
+const RENEWAL: Duration = Duration::from_secs(EXPIRY.as_secs() / 6);
 
 /// What a command needs to know about a workload and its pod.
 #[derive(Debug, Clone, Default)]

@@ -126,7 +126,7 @@ impl Cached for ConfigMap {
         let name = self.name_any();
         let data = if record::is_record(&name) {
             self.data.clone().unwrap_or_default()
-        } else if record::is_for_pods(&name) {
+        } else if record::is_for_pods(&name) || name.ends_with(&crds::v1alpha1::hold::shell_config_map("")) {
             Data::new()
         } else {
             return None;

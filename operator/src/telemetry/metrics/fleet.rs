@@ -266,7 +266,7 @@ const OF_NETWORKS: [NetworkGauge; 5] = [
     ("chain_block", "Block of the last metagraph", |_, chain| Some(number(chain.metagraph.as_ref()?.block))),
     (
         "endpoint_sufficient",
-        "0 if the chain endpoint's rate limit is causing long delays, otherwise 1. Absent until the chain has been read",
+        "0 if reading the chain is slow or rate-limited, otherwise 1. Absent until the chain has been read",
         |network, _| {
             let found =
                 network.status.as_ref()?.conditions.iter().find(|found| found.type_ == c::ENDPOINT_SUFFICIENT)?;
@@ -275,8 +275,12 @@ const OF_NETWORKS: [NetworkGauge; 5] = [
     ),
     (
         "has_leader",
-        "1 if the group of validators has a leader, or the Network has no validators, otherwise 0",
-        |network, _| Some(flag(is_true(&network.status.as_ref()?.conditions, c::LEADER_ELECTED))),
+        "1 if the group of validators has a leader, or has at most one validator and an empty store, otherwise 0",
+        |network, _| {
+            let status = network.status.as_ref()?;
+            let is_unused = status.group.as_ref().is_some_and(crds::v1alpha1::NetworkGroupStatus::is_unused);
+            Some(flag(is_unused || is_true(&status.conditions, c::LEADER_ELECTED)))
+        },
     ),
 ];
 

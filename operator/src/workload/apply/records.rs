@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use crds::v1alpha1::hold::{self, FILES_OF, HoldReason, Holds};
+use crds::v1alpha1::hold::{self, FILES_OF, HoldReason, Holds, PURPOSE, SHELL_PURPOSE};
 use crds::v1alpha1::{Miner, Validator};
 use k8s_openapi::api::core::v1::{ConfigMap, Pod};
 use kube::api::{Api, DeleteParams, ListParams, Patch, PatchParams, PostParams, Preconditions};
@@ -23,7 +23,7 @@ use crate::resources::owned_meta;
 use crate::workload::observe::{Found, Observed};
 use crate::workload::plan::RecordStep;
 
-/// Requeue delay while the temporary pods of an expired backup terminate. They are not watched.
+/// Requeue delay while the temporary pods of an expired hold terminate. They are not watched.
 const TEMPORARY_PODS_RECHECK: Duration = Duration::from_secs(2);
 
 /// Applies the steps, and returns whether a record has changed, which makes the rest of the plan outdated.
@@ -38,14 +38,14 @@ pub(super) async fn apply(
     for step in steps {
         let result = match step {
             // These were planned from a record that may have just changed.
-            RecordStep::StoreHolds(_) | RecordStep::EndBackup(_) if has_changed => continue,
+            RecordStep::StoreHolds(_) | RecordStep::EndHold(..) if has_changed => continue,
             RecordStep::Delete(found) => delete(ctx, workload, &found).await.map(|()| true),
             RecordStep::SetOwners(found) => {
                 let owners = json!({ "metadata": { "ownerReferences": observed.records.owners(workload) } });
                 patch(ctx, workload, &found, owners).await.map(|_| true)
             }
             RecordStep::StoreHolds(holds) => store_holds(ctx, workload, observed, &holds).await.map(|()| true),
-            RecordStep::EndBackup(found) => end_backup(ctx, workload, &found, outcome).await,
+            RecordStep::EndHold(found, reason) => end_hold(ctx, workload, &found, reason, outcome).await,
             RecordStep::ForgetStop => match workload.key.kind {
                 Kind::Validator => forget_stop::<Validator>(ctx, workload).await.map(|()| false),
                 Kind::Miner => forget_stop::<Miner>(ctx, workload).await.map(|()| false),
@@ -126,36 +126,44 @@ async fn store_holds(ctx: &Context, workload: &Workload, observed: &Observed, ho
     }
 }
 
-/// Ends a backup whose hold has expired, and returns whether the record has changed.
+/// Ends a hold that has expired, and returns whether the record has changed.
 ///
 /// 1. Read the record again, because a watch that lags would hide the renewals.
-/// 2. Delete the temporary pods, and wait until they are gone. A backup that is still reading then fails, instead of
+/// 2. Delete its temporary pods, and wait until they are gone. A backup that is still reading then fails, instead of
 ///    saving files that the subnet's code is changing.
 /// 3. Remove the hold.
-async fn end_backup(ctx: &Context, workload: &Workload, found: &Found, outcome: &mut Outcome) -> Result<bool, Error> {
+async fn end_hold(
+    ctx: &Context,
+    workload: &Workload,
+    found: &Found,
+    reason: HoldReason,
+    outcome: &mut Outcome,
+) -> Result<bool, Error> {
     if refresh(ctx, workload, &found.name).await?.as_ref() != Some(&found.stored.version) {
         return Ok(true);
     }
 
     let mut holds = Holds::read(&found.stored.data).expect("the expired hold was read from this data");
-    // A restore deletes the backup's pod itself, and must keep its own.
-    if holds.get(HoldReason::Restoring).is_none() && remove_temporary_pods(ctx, workload).await? {
+    let (command, operator) = if reason == HoldReason::ShellOpen { ("shell", "=") } else { ("backup", "!=") };
+    let selector = format!("{FILES_OF}={},{PURPOSE}{operator}{SHELL_PURPOSE}", workload.key.object_name());
+    // A restore deletes the other pods itself, and must keep its own.
+    if holds.get(HoldReason::Restoring).is_none() && remove_temporary_pods(ctx, workload, &selector).await? {
         outcome.requeue_after = Some(TEMPORARY_PODS_RECHECK);
         return Ok(false);
     }
 
-    holds.remove(HoldReason::BackingUp);
+    holds.remove(reason);
     if patch(ctx, workload, found, json!({ "data": holds.to_data() })).await? {
-        let text = "the backup no longer renews its hold, so the hold has ended";
-        outcome.messages.push(EventMessage::warning("HoldExpired", text.into()));
+        let text = format!("the {command} no longer renews its hold, so the hold has ended");
+        outcome.messages.push(EventMessage::warning("HoldExpired", text));
     }
     Ok(true)
 }
 
-/// Deletes the workload's temporary pods, and returns whether there were any.
-async fn remove_temporary_pods(ctx: &Context, workload: &Workload) -> Result<bool, Error> {
+/// Deletes the temporary pods that match a label selector, and returns whether there were any.
+async fn remove_temporary_pods(ctx: &Context, workload: &Workload, selector: &str) -> Result<bool, Error> {
     let pods: Api<Pod> = Api::namespaced(ctx.client.clone(), &workload.key.namespace);
-    let selector = ListParams::default().labels(&format!("{FILES_OF}={}", workload.key.object_name()));
+    let selector = ListParams::default().labels(selector);
     let temporary = pods.list(&selector).await.during(|| format!("list the temporary pods of {}", workload.key))?;
     for pod in &temporary.items {
         let is_down = kube_node::name_of(pod).is_some_and(|name| ctx.caches.kube_node(name).is_down());

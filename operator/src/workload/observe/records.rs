@@ -28,6 +28,8 @@ pub(crate) struct Records {
     pub(crate) history: Option<Found>,
     /// The operator's `ConfigMap`s without which a pod in the history could not start again.
     pub(crate) of_stored_pods: Vec<Found>,
+    /// The answer to a shell's hold, which only lasts as long as that hold.
+    pub(crate) next_pod: Option<Found>,
 }
 
 #[derive(Debug, Clone)]
@@ -56,10 +58,10 @@ pub(super) async fn complete(ctx: &Context, workload: &Workload, observed: &mut 
         holds: find(ctx, workload, hold::config_map(&workload.key.object_name())).await?,
         history: find(ctx, workload, Record::LastGood.name(&workload.key)).await?,
         of_stored_pods: of_stored_pods(ctx, workload, observed),
+        next_pod: find(ctx, workload, hold::shell_config_map(&workload.key.object_name())).await?,
     };
     observed.holds = holds(ctx, workload, observed).await?;
-    let backup = observed.holds.get(HoldReason::BackingUp);
-    observed.holds.backup_expires_in = ctx.renewals.expires_in(&workload.key, backup, Instant::now());
+    observed.holds.expires_in = ctx.renewals.expires_in(&workload.key, &observed.holds.holds, Instant::now());
     Ok(())
 }
 

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use crds::v1alpha1::SourceSpec;
 use kube::ResourceExt as _;
 
 use super::Observed;
@@ -53,7 +52,7 @@ pub(super) fn complete(ctx: &Context, workload: &Workload, mut observed: Observe
             let secrets = pull_secrets(ctx, workload, &observed);
             let known = known_image(&observed, &container, &template);
             newest_image(ctx, &feed, secrets.as_ref(), &follower, known)
-        } else if let Some(digest) = source.and_then(SourceSpec::commit) {
+        } else if let Some(digest) = source.and_then(|source| observed.history.pinned_commit(source)) {
             Checked { answer: Some(Ok(Release { tag: HEAD.into(), digest, skipped: None })), next_in: None }
         } else {
             let interval = if is_unresolved { UNRESOLVED_INTERVAL } else { interval };

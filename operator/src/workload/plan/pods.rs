@@ -70,6 +70,8 @@ fn patchable_annotations(live: &Pod, desired: &Pod, is_replaced: bool) -> BTreeM
     annotations.remove(labels::EMPTY_ENVIRONMENT);
     annotations.remove(labels::CHECKPOINTS_SOURCE);
     annotations.remove(labels::POD_DEFAULTS);
+    annotations.remove(labels::LOG_NOTE);
+    annotations.remove(labels::ARCHIVED_CONTAINER);
     if pod_ip(live).is_none() {
         // The kubelet reads the current files when it starts the pod. These annotations are only needed later, to make
         // it refresh them.

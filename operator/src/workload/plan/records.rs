@@ -4,8 +4,6 @@
 //! The workload and its PVCs own them together, so the garbage collector removes them only when all are gone. The
 //! owners are kept up to date all the time, because a foreground deletion does not wait for the finalizer.
 
-use std::time::Duration;
-
 use crds::v1alpha1::hold::{HoldReason, Holds};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::ResourceExt as _;
@@ -22,8 +20,8 @@ pub(crate) enum RecordStep {
     SetOwners(Found),
     /// Creates or replaces the record of the holds.
     StoreHolds(Holds),
-    /// Deletes the temporary pods of a backup that no longer renews its hold, and then removes the hold.
-    EndBackup(Found),
+    /// Deletes the temporary pods of a command that no longer renews its hold, and then removes the hold.
+    EndHold(Found, HoldReason),
     /// Removes the annotation [`labels::STOPPED`] from the workload.
     ForgetStop,
 }
@@ -47,10 +45,14 @@ pub(super) fn steps(workload: &Workload, observed: &Observed) -> Vec<RecordStep>
         steps.push(RecordStep::StoreHolds(next.clone()));
     }
     if let Some(found) = &records.holds
-        && observed.holds.get(HoldReason::BackingUp).is_some()
-        && observed.holds.backup_expires_in == Some(Duration::ZERO)
+        && let Some((reason, _)) = observed.holds.expires_in.iter().find(|(_, left)| left.is_zero())
     {
-        steps.push(RecordStep::EndBackup(found.clone()));
+        steps.push(RecordStep::EndHold(found.clone(), *reason));
+    }
+    if let Some(found) = &records.next_pod
+        && observed.holds.get(HoldReason::ShellOpen).is_none()
+    {
+        steps.push(RecordStep::Delete(found.clone()));
     }
     if !workload.spec.suspend && workload.annotations.contains_key(labels::STOPPED) {
         steps.push(RecordStep::ForgetStop);

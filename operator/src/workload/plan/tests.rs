@@ -128,7 +128,7 @@ fn a_new_validator_gets_an_identity_a_lease_a_service_a_volume_and_a_pod() {
 }
 
 #[test]
-fn the_one_right_of_a_pod_is_the_lease_of_its_hotkey() {
+fn pod_may_only_use_the_lease_of_its_hotkey_and_read_its_own_log() {
     let check = |workload: Workload, account: &str| {
         let steps = steps(&workload, &observed());
         let (mut role, mut binding, mut lease, mut pod) = (None, None, None, None);
@@ -150,6 +150,8 @@ fn the_one_right_of_a_pod_is_the_lease_of_its_hotkey() {
             json!([{
                 "apiGroups": ["coordination.k8s.io"], "resources": ["leases"], "resourceNames": [name],
                 "verbs": ["get", "update"],
+            }, {
+                "apiGroups": [""], "resources": ["pods/log"], "resourceNames": [pod.name_any()], "verbs": ["get"],
             }])
         );
         assert_eq!((&*binding.role_ref.kind, &binding.role_ref.name), ("Role", role.metadata.name.as_ref().unwrap()));

@@ -139,9 +139,10 @@ fn pod_ready(workload: &Workload, pod: Option<&Pod>, now: Timestamp) -> Verdict 
     let mut fault = pod_health::fault(pod);
     // A pod that is ready after each start would otherwise never fail for long enough to cause a notification.
     if !pod_health::is_failing(pod)
-        && let Some(crashes) = pod_health::crashes::ongoing(pod, now)
+        && let Some(message) =
+            pod_health::crashes::ongoing(pod, now).map(|crashes| crashes.message).or(pod_health::repeated_failure(pod))
     {
-        fault = Some((reason::POD_FAILING, crashes.message));
+        fault = Some((reason::POD_FAILING, message));
     }
     match fault {
         None => Verdict::yes("the pod is ready and the hotkey is registered"),

@@ -190,6 +190,7 @@ fn for_hold(
             (&["restore", "all", "DIRECTORY", &name, "--old-server-is-off"], " # once no other server runs it")
         }
         HoldReason::BackingUp => (&["status", &name], " # it starts when the backup ends"),
+        HoldReason::ShellOpen => (&["status", &name], " # after you have exited the shell"),
     };
     Some(with_flags(&[&["mycelium"], words].concat()) + comment)
 }

@@ -471,3 +471,33 @@ fn pod_with_an_earlier_installer_keeps_running() {
     installer.config_map.as_mut().unwrap().name = "validator-v-installer-earlier".into();
     assert_eq!(run.reconcile_at_block(101), Effect::None);
 }
+
+#[test]
+fn each_new_pod_says_which_revision_it_runs_and_why() {
+    let note = |run: &Run| run.next_pod().unwrap().annotations()[labels::LOG_NOTE].clone();
+    let mut run = proven(json!({}));
+    assert_eq!(note(&run), "new pod: revision 1 (restart), subnet.git:main@a");
+    run.push("b");
+    assert_eq!(note(&run), "new pod: revision 2 (update), subnet.git:main@b");
+    run.prove_next_pod(140);
+    run.request(labels::UNDO);
+    run.reconcile_at_block(141);
+    assert_eq!(note(&run), "new pod: revision 1 (rolled back from revision 2), subnet.git:main@a");
+    let week = json!({ "epochBlock": 0, "epochs": "", "pod": { "uid": "", "revision": 1, "restarts": 0 } });
+    run.workload.status.week = serde_json::from_value(week).unwrap();
+    assert_eq!(note(&run), "new pod: revision 1 (restart), subnet.git:main@a");
+}
+
+#[test]
+fn short_hash_pins_only_a_commit_that_has_run() {
+    let commit = "0123456789abcdef0123456789abcdef01234567";
+    let mut run = proven(json!({}));
+    run.push(commit);
+    run.prove_next_pod(140);
+    for (name, expected) in
+        [("0123456", Some(commit)), ("0123456789A", Some(commit)), ("012345", None), ("1234567", None)]
+    {
+        let source = with_source(|spec| spec["source"]["ref"] = json!(name)).spec.source.unwrap();
+        assert_eq!(run.observed.history.pinned_commit(&source).as_deref(), expected, "{name}");
+    }
+}

@@ -1,6 +1,6 @@
 //! Tests that the operator enforces and reports holds.
 
-use crds::v1alpha1::hold::{self, BACKUP_EXPIRY, FILES_OF, HELD, Hold, Holds};
+use crds::v1alpha1::hold::{self, EXPIRY, FILES_OF, HELD, Hold, Holds};
 use crds::v1alpha1::problems::{self, Health};
 use tokio::time::advance;
 
@@ -310,7 +310,7 @@ async fn backup_that_renews_its_hold_keeps_it_for_hours_without_a_write() {
     world.take(HoldReason::BackingUp);
     world.settle().await;
     for _ in 0..200 {
-        advance(BACKUP_EXPIRY.mul_f64(0.9)).await;
+        advance(EXPIRY.mul_f64(0.9)).await;
         world.change_record(|holds| holds.holds[0].renewals += 1);
         assert_eq!(world.reconcile(&world.stored()).await, Vec::<String>::new());
     }
@@ -334,9 +334,9 @@ async fn killed_backup_loses_its_temporary_pod_and_then_its_hold() {
         world
             .server
             .put(TEMPORARY_POD, json!({ "metadata": metadata, "spec": { "nodeName": "server", "containers": [] } }));
-        assert_eq!(world.requeue_delay().await, BACKUP_EXPIRY);
+        assert_eq!(world.requeue_delay().await, EXPIRY);
 
-        advance(BACKUP_EXPIRY).await;
+        advance(EXPIRY).await;
         assert_eq!(world.reconcile(&world.stored()).await, [format!("DELETE {TEMPORARY_POD}")]);
         let is_forced = world.reconcile(&world.stored()).await == [format!("DELETE {TEMPORARY_POD}")];
         assert_eq!(is_forced, is_down);
@@ -357,7 +357,7 @@ async fn killed_backup_does_not_end_the_restore_that_follows_it() {
     world.settle().await;
     let metadata = json!({ "name": "files", "namespace": "default", "labels": { FILES_OF: "validator-v1" } });
     world.server.put(TEMPORARY_POD, json!({ "metadata": metadata, "spec": { "containers": [] } }));
-    advance(BACKUP_EXPIRY).await;
+    advance(EXPIRY).await;
     world.settle().await;
     assert!(world.record().get(HoldReason::BackingUp).is_none());
     assert!(world.server.get(TEMPORARY_POD).is_some());
@@ -368,11 +368,11 @@ async fn neither_a_restart_nor_a_lagging_watch_ends_a_backup_early() {
     let mut world = World::new().with_secret().with_running_validator().await;
     world.take(HoldReason::BackingUp);
     world.settle().await;
-    advance(BACKUP_EXPIRY).await;
+    advance(EXPIRY).await;
     Arc::get_mut(&mut world.ctx).unwrap().renewals = Renewals::default();
-    assert_eq!(world.requeue_delay().await, BACKUP_EXPIRY);
+    assert_eq!(world.requeue_delay().await, EXPIRY);
 
-    advance(BACKUP_EXPIRY).await;
+    advance(EXPIRY).await;
     world.change_record(|holds| holds.holds[0].renewals += 1);
     for _ in 0..3 {
         let workload: Guarded<Validator> = serde_json::from_value(world.stored()).unwrap();
@@ -405,4 +405,33 @@ async fn mark_of_stop_goes_with_the_suspension() {
     }
     assert_eq!(world.stored()["metadata"]["annotations"], json!({}));
     assert!(message().contains("--force"), "{}", message());
+}
+
+#[tokio::test(start_paused = true)]
+async fn shell_gets_the_next_pod_and_expires_apart_from_a_backup() {
+    let world = World::new().with_secret().with_running_validator().await;
+    world.take(HoldReason::ShellOpen);
+    world.settle().await;
+    let next_pod = "/api/v1/namespaces/default/configmaps/validator-v1-next-pod";
+    let answer = world.server.get(next_pod).unwrap();
+    let spec: Value = serde_json::from_str(answer["data"]["id-1"].as_str().unwrap()).unwrap();
+    assert_eq!(spec["containers"][0]["image"], world.stored()["spec"]["template"]["spec"]["containers"][0]["image"]);
+
+    let paths = [hold::SHELL_PURPOSE, "FleetBackup"].map(|purpose| {
+        let (name, labels) = (purpose.to_lowercase(), json!({ FILES_OF: "validator-v1", hold::PURPOSE: purpose }));
+        let path = format!("/api/v1/namespaces/default/pods/{name}");
+        let metadata = json!({ "name": name, "namespace": "default", "labels": labels });
+        world.server.put(&path, json!({ "metadata": metadata, "spec": { "containers": [] } }));
+        path
+    });
+    advance(EXPIRY / 2).await;
+    let backup = Hold::new(HoldReason::BackingUp, "id-2".into(), "bob@server".into(), jiff::Timestamp::UNIX_EPOCH);
+    world.change_record(|holds| holds.insert(backup));
+    world.settle().await;
+    advance(EXPIRY / 2).await;
+    world.settle().await;
+    world.settle().await;
+    assert_eq!(paths.map(|path| world.server.get(&path).is_some()), [false, true]);
+    assert!(world.server.get(next_pod).is_none());
+    assert_eq!(Vec::from_iter(world.record().holds.iter().map(|hold| hold.reason)), [HoldReason::BackingUp]);
 }
