@@ -1,17 +1,20 @@
 //! Formats and prints the commands' output. Text from the chain, logs and resources passes through [`line()`] or
 //! [`lines`], so that it cannot control the terminal.
 
+mod log_line;
 mod manifest;
 
 use std::io::{self, Write as _};
 
 use anyhow::Result;
 use comfy_table::{Table, presets};
+pub(crate) use crds::v1alpha1::short_image;
 use serde::Serialize;
 use sidecar_util::escape;
 pub(crate) use sidecar_util::escape::{line, lines};
 pub(crate) use sidecar_util::short_duration as duration;
 
+pub(crate) use self::log_line::LogStyle;
 use self::manifest::Manifest;
 use crate::progress;
 
@@ -67,11 +70,9 @@ pub(crate) fn time(time: jiff::Timestamp) -> String {
     time.strftime("%Y-%m-%d %H:%M UTC").to_string()
 }
 
-/// Shortens an image reference to the last part of its name, its tag and the start of its digest.
-pub(crate) fn short_image(image: &str) -> String {
-    let name = image.rsplit('/').next().unwrap_or(image);
-    let Some((name, digest)) = name.split_once('@') else { return name.into() };
-    format!("{name}@{:.7}", digest.trim_start_matches("sha256:"))
+/// Like [`time`], with seconds.
+pub(crate) fn exact_time(time: jiff::Timestamp) -> String {
+    time.strftime("%Y-%m-%d %H:%M:%S UTC").to_string()
 }
 
 /// Formats a relative change, such as `+12%`.

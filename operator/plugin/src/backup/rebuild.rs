@@ -69,7 +69,10 @@ pub(super) fn run(
         }
         Step::Keep if plan.takes_newest(request) => {
             write_history(&target, &revisions)?;
-            plan.target.rewrite(|_, spec, _| unpin_followed_images(spec))?;
+            plan.target.rewrite(|_, spec, _| {
+                unpin_followed_images(spec);
+                Ok(())
+            })?;
         }
         Step::Keep => {}
     }
@@ -261,5 +264,6 @@ fn write_workload(plan: &WorkloadPlan, mut resource: Object) -> Result<()> {
         annotations.remove(FIRST_START);
         annotations.extend(resource.metadata.annotations.clone().unwrap_or_default());
         suspension::set(spec, annotations, suspension::after_restore(Suspension::of(now), plan.suspension));
+        Ok(())
     })
 }

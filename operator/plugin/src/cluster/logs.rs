@@ -1,78 +1,92 @@
-//! Reads the log of a workload's container.
+//! Reads a container's log from Kubernetes, and the log archive from a sidecar.
+//!
+//! Only the callbacks can cause an [`std::io::Error`], which lets callers tell a closed output from a kubectl failure.
 
-use std::io::{BufRead as _, BufReader, Read as _};
-use std::process::Stdio;
+use std::io::{BufRead, BufReader};
+use std::process::{ChildStdout, Command, Stdio};
 
-use anyhow::{Context as _, Result, anyhow, ensure};
+use anyhow::{Result, anyhow, ensure};
+use sidecar_data::log::{Kind, Line, Position, Query, Record, Splitter};
 
 use crate::cluster::kubectl::Kubectl;
-use crate::cluster::workload::Workload;
-use crate::output::{self, own_errors};
+use crate::output::own_errors;
 
-/// The maximum length of a log line. Longer lines are split, because a progress bar may never end its line.
-const LINE_BYTES_MAX: u64 = 64 << 10;
+const BUFFER_BYTES: usize = 64 << 10;
 
-/// Returns the program's last log lines, for the dashboard.
-pub(crate) fn last(kubectl: &Kubectl, workload: &Workload, tail: u32) -> Result<Vec<String>> {
-    let mut lines = Vec::new();
-    stream(kubectl, workload, None, &[format!("--tail={tail}")], |line| {
-        if lines.len() < tail as usize {
-            lines.push(plain(line));
+/// Passes the lines of `kubectl logs` to `each`, as many at a time as have arrived.
+pub(crate) fn live(
+    kubectl: &Kubectl,
+    (pod, container): (&str, &str),
+    flags: &[String],
+    mut each: impl FnMut(Vec<Line>) -> Result<()>,
+) -> Result<()> {
+    let mut command = kubectl.command(&["logs", &format!("pod/{pod}"), "--container", container, "--timestamps"]);
+    command.args(flags);
+    let mut splitter = Splitter::default();
+    read_output(command, |output| {
+        while let Ok(chunk) = output.fill_buf()
+            && !chunk.is_empty()
+        {
+            let (lines, length) = (splitter.push(chunk), chunk.len());
+            output.consume(length);
+            each(lines)?;
         }
         Ok(())
     })?;
-    Ok(lines)
+    each(Vec::from_iter(splitter.finish()))
 }
 
-/// Removes colours from a log line and escapes its control characters, so that it cannot control the terminal.
-pub(crate) fn plain(line: &str) -> String {
-    // A progress bar redraws its line after a carriage return. Keep only the last state, as a terminal would.
-    let last_state = line.rsplit('\r').next().unwrap_or(line);
-    output::line(&output::without_colours(last_state).replace('\t', "    "))
-}
+/// A part of the archive was passed on, and the rest is missing.
+#[derive(Debug, thiserror::Error)]
+#[error("the connection broke while the archive was being read: repeat the command")]
+pub(crate) struct CutOff;
 
-/// Passes each line of `kubectl logs` to `each`. Only `each` can cause an [`std::io::Error`], which lets callers tell a
-/// closed output from a kubectl failure.
-pub(crate) fn stream(
+/// Passes the output and notes of a sidecar's archive to `each`, and returns where the archive ends.
+pub(crate) fn archived(
     kubectl: &Kubectl,
-    workload: &Workload,
-    container: Option<&str>,
-    flags: &[String],
-    mut each: impl FnMut(&str) -> Result<()>,
-) -> Result<()> {
-    let pod = workload.pod().context(
-        "the validator or miner has no pod: `kubectl mycelium why` shows the cause, \
-         and --failed prints the log of the last failed pod",
-    )?;
-    let program = workload.spec["sidecar"]["containers"][0]
-        .as_str()
-        .or(workload.spec["template"]["spec"]["containers"][0]["name"].as_str());
-    let mut command = kubectl.command(&["logs", &format!("pod/{pod}")]);
-    command.args(flags).args(container.or(program).map(|name| format!("--container={name}")));
+    pod: &str,
+    query: Query,
+    each: impl FnMut(Record<'_>) -> Result<()>,
+) -> Result<Position> {
+    let mut command =
+        kubectl.command(&["exec", &format!("pod/{pod}"), "--container=sidecar", "--", "mycelium-sidecar"]);
+    command.args(arguments(query));
+    read_output(command, |output| read_records(output, each))
+}
+
+/// Like [`archived`], for the output of a query. A complete output is empty or ends with the position.
+pub(crate) fn read_records(output: impl BufRead, mut each: impl FnMut(Record<'_>) -> Result<()>) -> Result<Position> {
+    let mut position = Position::default();
+    let mut is_complete = true;
+    for line in output.split(b'\n').map_while(Result::ok) {
+        let Some(record) = Record::parse(&line) else { continue };
+        is_complete = matches!(record.kind, Kind::Position | Kind::Complete);
+        if is_complete {
+            position.apply(&record);
+        } else {
+            each(record)?;
+        }
+    }
+    ensure!(is_complete, CutOff);
+    Ok(position)
+}
+
+/// Returns the arguments of `mycelium-sidecar` that run a query.
+pub(crate) fn arguments(query: Query) -> Vec<String> {
+    let mut words = vec!["logs".to_owned()];
+    words.extend(query.since.map(|time| format!("--since={time}")));
+    words.extend(query.until.map(|time| format!("--until={time}")));
+    words.extend(query.tail.map(|lines| format!("--tail={lines}")));
+    words
+}
+
+fn read_output<T>(mut command: Command, read: impl FnOnce(&mut BufReader<ChildStdout>) -> Result<T>) -> Result<T> {
     let child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
     let mut child =
         child.map_err(|error| anyhow!("cannot run kubectl: install it, and add its directory to PATH: {error}"))?;
-
-    let mut reader = BufReader::new(child.stdout.take().expect("the output is piped"));
-    let mut line = Vec::new();
-    while reader.by_ref().take(LINE_BYTES_MAX).read_until(b'\n', &mut line).is_ok_and(|bytes| bytes > 0) {
-        if let Err(error) = each(String::from_utf8_lossy(&line).trim_end_matches(['\n', '\r'])) {
-            child.kill().and_then(|()| child.wait()).ok();
-            return Err(error);
-        }
-        line.clear();
-    }
+    let mut output = BufReader::with_capacity(BUFFER_BYTES, child.stdout.take().expect("the output is piped"));
+    let result = read(&mut output).inspect_err(|_| drop(child.kill().and_then(|()| child.wait())))?;
     let end = child.wait_with_output().map_err(|error| anyhow!("cannot wait for kubectl: {error}"))?;
     ensure!(end.status.success(), "{}", own_errors(&end.stderr));
-    Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn line_keeps_its_text_and_loses_its_control_over_the_terminal() {
-        assert_eq!(plain("10%\r\x1b[32m90%\x1b[0m\tdone \x1b]0;title\x07\x08"), r"90%    done \u{8}");
-    }
+    Ok(result)
 }

@@ -12,6 +12,14 @@ pub(crate) fn containers(pod: &PodSpec) -> impl Iterator<Item = &Container> {
     pod.containers.iter().chain(pod.init_containers.iter().flatten())
 }
 
+/// Finds the container that the user has named.
+pub(crate) fn container<'a>(pod: &'a PodSpec, name: &str) -> Result<&'a Container> {
+    containers(pod).find(|one| one.name == name).with_context(|| {
+        let names: Vec<&str> = pod.containers.iter().map(|one| one.name.as_str()).collect();
+        format!("there is no container `{name}`: choose from {}", names.join(", "))
+    })
+}
+
 pub(crate) fn mounts(container: &Container) -> impl Iterator<Item = &VolumeMount> {
     container.volume_mounts.iter().flatten()
 }

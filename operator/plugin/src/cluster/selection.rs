@@ -1,7 +1,7 @@
-//! Runs a command for several workloads, which the user names or selects with `--all`.
+//! The arguments that select several workloads.
 //!
-//! All requests are made at once, because the operator decides which pods may stop at the same time, and a group of
-//! validators may need several members to become ready.
+//! A command that changes them makes all requests at once, because the operator decides which pods may stop at the same
+//! time, and a group of validators may need several members to become ready.
 
 use anyhow::{Result, ensure};
 
@@ -10,6 +10,34 @@ use super::parallel;
 use super::workload::Workload;
 use crate::{host, output};
 
+/// The workloads that a command shows.
+#[derive(clap::Args)]
+pub(crate) struct Listing {
+    /// Validator or miner, as NAME, validator/NAME or miner/NAME. Default: all of them.
+    #[arg(conflicts_with = "all_namespaces")]
+    pub(crate) name: Option<String>,
+    /// Show validators and miners in all namespaces.
+    #[arg(short = 'A', long)]
+    pub(crate) all_namespaces: bool,
+}
+
+impl Listing {
+    pub(crate) fn all(&self, kubectl: &Kubectl) -> Result<Vec<Workload>> {
+        match &self.name {
+            Some(name) => Ok(vec![Workload::find(kubectl, name)?]),
+            None => Workload::list(kubectl, self.all_namespaces),
+        }
+    }
+
+    /// Like [`Self::all`], but fails if there are none.
+    pub(crate) fn some(&self, kubectl: &Kubectl) -> Result<Vec<Workload>> {
+        let workloads = self.all(kubectl)?;
+        ensure!(!workloads.is_empty(), "no validators or miners found: -n selects a namespace, and -A all of them");
+        Ok(workloads)
+    }
+}
+
+/// The workloads that a command changes.
 #[derive(clap::Args)]
 pub(crate) struct Selection {
     /// Validators or miners, each as NAME, validator/NAME or miner/NAME.

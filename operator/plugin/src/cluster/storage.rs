@@ -93,15 +93,31 @@ fn state_claim(target: &Target) -> Result<String> {
     if let Some(mounted) = target.pod.clone().and_then(|pod| claims(pod.spec?).remove(DATA_VOLUME)) {
         return Ok(mounted);
     }
-    let (first, replica) = (first_state_claim(target), target.workload.annotation(ACTIVE_REPLICA).unwrap_or("0"));
-    let all = target.kubectl.get::<List<PersistentVolumeClaim>>(&["persistentvolumeclaims"])?.items;
-    let in_use = all
+    let first = first_state_claim(target);
+    let mut all = target.kubectl.get::<List<PersistentVolumeClaim>>(&["persistentvolumeclaims"])?.items;
+    all.retain(|claim| claim.metadata.name.as_ref().is_some_and(|name| name.split('.').next() == Some(&first)));
+    Ok(of_active_replica(target, all).unwrap_or(first))
+}
+
+/// Returns the name of the active replica's PVC for the sidecar, unless no pod has used it yet.
+pub(crate) fn sidecar_claim(target: &Target) -> Result<Option<String>> {
+    let workload = &target.workload;
+    let (kind, hotkey) = (workload.kind.to_lowercase(), workload.status.hotkey.as_deref().unwrap_or_default());
+    let selector = format!("--selector={GROUP}/kind={kind},{GROUP}/node={},{GROUP}/hotkey={hotkey}", workload.name());
+    let mut all = target.kubectl.get::<List<PersistentVolumeClaim>>(&["persistentvolumeclaims", &selector])?.items;
+    all.retain(|claim| claim.spec.as_ref().is_some_and(|spec| spec.volume_name.is_some()));
+    Ok(of_active_replica(target, all))
+}
+
+/// Chooses among the PVCs that all replicas have for one volume. Their names end in `.REPLICA.GENERATION`, except for
+/// the first.
+fn of_active_replica(target: &Target, claims: Vec<PersistentVolumeClaim>) -> Option<String> {
+    let replica = target.workload.annotation(ACTIVE_REPLICA).unwrap_or("0");
+    let in_use = claims
         .into_iter()
         .map(|claim| claim.metadata)
         .filter(|claim| claim.annotations.as_ref().is_none_or(|annotations| !annotations.contains_key(LEFT_BEHIND)));
-    let is_own = |name: &String| name.starts_with(&format!("{first}.{replica}.")) || (replica == "0" && *name == first);
-    let found = in_use.filter_map(|claim| claim.name).filter(is_own).min();
-    Ok(found.unwrap_or(first))
+    in_use.filter_map(|claim| claim.name).filter(|name| name.split('.').nth(1).unwrap_or("0") == replica).min()
 }
 
 pub(crate) fn settings(workload: &Workload) -> Settings {

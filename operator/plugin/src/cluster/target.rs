@@ -114,8 +114,12 @@ impl Target {
         let name = self.workload.reference();
         self.check_not_paused()?;
         ensure!(!self.workload.is_suspended(), "{name} is suspended: run `kubectl mycelium start {name}` first");
+        self.check_valid()
+    }
+
+    pub(crate) fn check_valid(&self) -> Result<()> {
         match self.current(INVALID_SPEC).filter(|invalid| invalid.status == "True") {
-            Some(invalid) => bail!("the spec of {name} is invalid: {}", invalid.message),
+            Some(invalid) => bail!("the spec of {} is invalid: {}", self.workload.reference(), invalid.message),
             None => Ok(()),
         }
     }
@@ -178,12 +182,15 @@ impl Target {
     }
 
     /// Reads the workload again, and replaces its spec and annotations atomically.
-    pub(crate) fn rewrite(&self, change: impl Fn(&Workload, &mut Value, &mut BTreeMap<String, String>)) -> Result<()> {
+    pub(crate) fn rewrite(
+        &self,
+        change: impl Fn(&Workload, &mut Value, &mut BTreeMap<String, String>) -> Result<()>,
+    ) -> Result<()> {
         hold::until_written(|| {
             let workload: Workload = self.kubectl.get(&[&self.resource()])?;
             let (mut spec, mut annotations) =
                 (workload.spec.clone(), workload.metadata.annotations.clone().unwrap_or_default());
-            change(&workload, &mut spec, &mut annotations);
+            change(&workload, &mut spec, &mut annotations)?;
             let patch = json!([
                 { "op": "replace", "path": "/metadata/resourceVersion", "value": workload.metadata.resource_version },
                 { "op": "replace", "path": "/spec", "value": spec },
@@ -358,6 +365,10 @@ pub(crate) fn statuses(pod: &Pod) -> impl Iterator<Item = &ContainerStatus> {
         .flat_map(|status| [&status.init_container_statuses, &status.container_statuses])
         .flatten()
         .flatten()
+}
+
+pub(crate) fn is_running(pod: &Pod, container: &str) -> bool {
+    statuses(pod).any(|one| one.name == container && one.state.as_ref().is_some_and(|state| state.running.is_some()))
 }
 
 pub(crate) fn annotation<'a>(pod: &'a Pod, name: &str) -> Option<&'a str> {

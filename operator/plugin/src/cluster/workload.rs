@@ -129,6 +129,12 @@ impl Workload {
         self.metadata.annotations.as_ref()?.get(name).map(String::as_str)
     }
 
+    /// Returns the name of the container that runs the subnet's code.
+    pub(crate) fn main_container(&self) -> &str {
+        let first = &self.spec["template"]["spec"]["containers"][0]["name"];
+        self.spec["sidecar"]["containers"][0].as_str().or(first.as_str()).unwrap_or_default()
+    }
+
     /// Returns the name of the pod that runs the program.
     pub(crate) fn pod(&self) -> Option<&str> {
         self.status.pod.as_ref().map(|pod| pod.name.as_str())

@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use std::process::ExitCode;
 
 use anyhow::Result;
-use crds::v1alpha1::{Outcome, RevisionStatus, WorkloadStatus};
+use crds::v1alpha1::{CrashStatus, Outcome, RevisionStatus, WorkloadStatus};
 use jiff::Timestamp;
 use serde::Serialize;
 use sidecar_data::{SetSummary, describe, format_size};
@@ -15,12 +15,13 @@ use crate::cluster::last_lines;
 use crate::cluster::target::Target;
 use crate::cluster::workload::Workload;
 use crate::output::{self, Format};
+use crate::view::crashes;
 use crate::view::files::saved_sets;
 
 /// Show the revision history of a validator or miner.
 ///
 /// Each recent revision is listed with its cause, its result and, if the pod failed, its last log lines. An asterisk
-/// marks the running revision.
+/// marks the running revision. The crashes of the last 30 days follow.
 ///
 /// After an update, the command also lists the file sets saved for rollbacks. It starts a temporary pod to read them
 /// from the volume.
@@ -45,6 +46,8 @@ struct Row<'a> {
     entry: &'a RevisionStatus,
     #[serde(skip_serializing_if = "Option::is_none")]
     last_lines: Option<&'a Vec<String>>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    crashes: Vec<&'a CrashStatus>,
 }
 
 pub(crate) fn run(kubectl: &Kubectl, args: &Args) -> Result<ExitCode> {
@@ -64,7 +67,16 @@ pub(crate) fn run(kubectl: &Kubectl, args: &Args) -> Result<ExitCode> {
     });
     match args.output {
         Some(format) => {
-            let rows = workload.status.history.iter().map(|entry| Row { entry, last_lines: logs.get(&entry.revision) });
+            let rows = workload.status.history.iter().map(|entry| Row {
+                entry,
+                last_lines: logs.get(&entry.revision),
+                crashes: workload
+                    .status
+                    .crashes
+                    .iter()
+                    .filter(|crash| crash.revision == Some(entry.revision))
+                    .collect(),
+            });
             format.print(&rows.collect::<Vec<_>>())?;
         }
         None if workload.status.phase.is_none() => {
@@ -72,6 +84,12 @@ pub(crate) fn run(kubectl: &Kubectl, args: &Args) -> Result<ExitCode> {
         }
         None if workload.status.history.is_empty() => output::note("No pod of this validator or miner has worked yet."),
         None => output::print(&text(&workload.status, &logs, Timestamp::now())?)?,
+    }
+    if args.output.is_none() && !workload.status.crashes.is_empty() {
+        output::print("\nCrashes:\n")?;
+        for crash in &workload.status.crashes {
+            output::print(&format!("  {}\n", output::line(&crashes::describe(crash, Timestamp::now()))))?;
+        }
     }
     if args.output.is_none() && workload.has_state() && workload.status.history.len() > 1 {
         match sets() {

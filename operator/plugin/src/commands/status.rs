@@ -14,7 +14,7 @@ use jiff::Timestamp;
 use self::table::Width;
 use crate::cluster::kubectl::Kubectl;
 use crate::cluster::operator;
-use crate::cluster::workload::Workload;
+use crate::cluster::selection::Listing;
 use crate::output::{self, Format};
 use crate::view::summary::Summary;
 
@@ -33,12 +33,8 @@ use crate::view::summary::Summary;
   # Print JSON for a script
   kubectl mycelium status -o json")]
 pub(crate) struct Args {
-    /// Validator or miner, as NAME, validator/NAME or miner/NAME. Default: all of them.
-    #[arg(conflicts_with = "all_namespaces")]
-    name: Option<String>,
-    /// Show validators and miners in all namespaces.
-    #[arg(short = 'A', long)]
-    all_namespaces: bool,
+    #[command(flatten)]
+    listing: Listing,
     /// Output format. `wide` shows the table with all columns.
     #[arg(short, long)]
     output: Option<Output>,
@@ -52,10 +48,7 @@ enum Output {
 }
 
 pub(crate) fn run(kubectl: &Kubectl, args: &Args) -> Result<ExitCode> {
-    let workloads = match &args.name {
-        Some(name) => vec![Workload::find(kubectl, name)?],
-        None => Workload::list(kubectl, args.all_namespaces)?,
-    };
+    let workloads = args.listing.all(kubectl)?;
     if let Some(outage) = operator::outage(kubectl) {
         output::note(&format!("warning: {outage}"));
     }
@@ -63,7 +56,7 @@ pub(crate) fn run(kubectl: &Kubectl, args: &Args) -> Result<ExitCode> {
     match args.output {
         Some(Output::Json) => Format::Json.print(&rows)?,
         Some(Output::Yaml) => Format::Yaml.print(&rows)?,
-        _ if rows.is_empty() && args.all_namespaces => output::note("No validators or miners found."),
+        _ if rows.is_empty() && args.listing.all_namespaces => output::note("No validators or miners found."),
         _ if rows.is_empty() => {
             output::note("No validators or miners found in this namespace. -A shows all namespaces.");
         }
@@ -75,15 +68,16 @@ pub(crate) fn run(kubectl: &Kubectl, args: &Args) -> Result<ExitCode> {
             };
             let (miners, validators): (Vec<_>, Vec<_>) = rows.iter().partition(|row| row.is_miner());
             let tables = [&validators, &miners].into_iter().filter(|rows| !rows.is_empty());
-            let tables: Vec<_> = tables.map(|rows| table::text(rows, width, args.all_namespaces)).collect();
+            let tables: Vec<_> = tables.map(|rows| table::text(rows, width, args.listing.all_namespaces)).collect();
             output::print(&tables.join("\n"))?;
             for workload in workloads.iter().filter(|workload| !workload.status.holds.is_empty()) {
-                let place = if args.all_namespaces { format!("{}/", workload.namespace()) } else { String::new() };
+                let place =
+                    if args.listing.all_namespaces { format!("{}/", workload.namespace()) } else { String::new() };
                 if let Some(held) = workload.condition(HELD) {
                     output::note(&output::line(&format!("{place}{}", held.message)));
                 }
             }
-            if args.name.is_some() {
+            if args.listing.name.is_some() {
                 output::note(&format!("For details, run `kubectl mycelium why {}`.", workloads[0].reference()));
                 return Ok(ExitCode::SUCCESS);
             }

@@ -4,13 +4,14 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, ensure};
+use anyhow::Result;
 use k8s_openapi::api::core::v1::{ContainerStatus, Pod};
 use serde::Serialize;
 use sidecar_data::format_size;
 
 use crate::cluster::kubectl::{Kubectl, List};
 use crate::cluster::parallel;
+use crate::cluster::selection::Listing;
 use crate::cluster::target::{kube_node, statuses};
 use crate::cluster::usage::{self, Load, Statistics};
 use crate::cluster::workload::Workload;
@@ -29,12 +30,8 @@ const MEASURING_MAX: Duration = Duration::from_secs(10);
   kubectl mycelium top -A
   kubectl mycelium top val-1 -o json")]
 pub(crate) struct Args {
-    /// Validator or miner, as NAME, validator/NAME or miner/NAME. Default: all of them.
-    #[arg(conflicts_with = "all_namespaces")]
-    name: Option<String>,
-    /// Show validators and miners in all namespaces.
-    #[arg(short = 'A', long)]
-    all_namespaces: bool,
+    #[command(flatten)]
+    listing: Listing,
     /// Machine-readable output format.
     #[arg(short, long)]
     output: Option<Format>,
@@ -52,12 +49,8 @@ struct Row<'a> {
 }
 
 pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
-    let workloads = match &args.name {
-        Some(name) => vec![Workload::find(kubectl, name)?],
-        None => Workload::list(kubectl, args.all_namespaces)?,
-    };
-    ensure!(!workloads.is_empty(), "no validators or miners found: -n selects a namespace, and -A all of them");
-    let scope = format!("--all-namespaces={}", args.all_namespaces);
+    let workloads = args.listing.some(kubectl)?;
+    let scope = format!("--all-namespaces={}", args.listing.all_namespaces);
     let all_pods =
         kubectl.get::<List<Pod>>(&["pods", &scope, "--selector=app.kubernetes.io/managed-by=mycelium"])?.items;
     let pods: Vec<Option<&Pod>> = workloads.iter().map(|workload| running_pod(workload, &all_pods)).collect();
@@ -82,7 +75,7 @@ pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
     rows.sort_by_key(|row| Reverse(row.load.memory_bytes));
     match args.output {
         Some(format) => format.print(&rows),
-        None => output::print(&table(&rows, args.all_namespaces)),
+        None => output::print(&table(&rows, args.listing.all_namespaces)),
     }
 }
 

@@ -10,9 +10,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use console::{Color, style};
-use crds::v1alpha1::Phase;
-use crds::v1alpha1::conditions::{IMAGE_CURRENT, SERVING, reason};
-use jiff::Timestamp;
+use crds::v1alpha1::conditions::{IMAGE_CURRENT, SERVING, UP_TO_DATE, reason};
+use crds::v1alpha1::problems::is_only_undone;
+use crds::v1alpha1::{CrashStatus, Phase};
+use jiff::{SignedDuration, Timestamp};
 use serde::Serialize;
 use sidecar_util::http::{SubmissionBody, SubmissionState};
 
@@ -21,6 +22,7 @@ use crate::cluster::kubectl::Kubectl;
 use crate::cluster::operator;
 use crate::cluster::workload::Workload;
 use crate::output::{self, Format};
+use crate::view::crashes;
 use crate::view::plot::{Difference, Plot};
 use crate::view::problems::{self, Health, Problem};
 use crate::view::requests::Requests;
@@ -30,6 +32,8 @@ use crate::view::summary::Summary;
 const SUBMISSIONS: usize = 5;
 /// The number of miners shown in the comparison of weights with the consensus.
 const DIFFERENCES: usize = 5;
+/// How long a crash is worth mentioning. `history` lists older ones.
+const CRASH_SHOWN: SignedDuration = SignedDuration::from_hours(7 * 24);
 /// The total time allowed for requests to the pod. Its Kubernetes node may be frozen, and the status alone is enough
 /// for an answer.
 const EVIDENCE_MAX: Duration = Duration::from_secs(7);
@@ -68,6 +72,9 @@ struct Answer {
     submissions: Vec<SubmissionBody>,
     /// End of the program's log, if the cause is in the program.
     log: Vec<String>,
+    /// The last crash within a week, and the lines before it.
+    last_crash: Option<CrashStatus>,
+    last_crash_log: Vec<String>,
     /// The outcomes of the requests that a miner received.
     requests: Option<Requests>,
     /// Possible causes of a low vtrust. `differences` lists the weights that differ most from the consensus.
@@ -94,13 +101,21 @@ pub(crate) fn run(kubectl: &Kubectl, args: &Args) -> Result<ExitCode> {
         differences.truncate(DIFFERENCES);
     }
     let problem = (!problems.is_empty()).then(|| problems.remove(0));
+    let last_crash = workload.status.crashes.last().filter(|crash| now.duration_since(crash.time.0) < CRASH_SHOWN);
+    let log = problem.as_ref().map_or_default(|problem| evidence.log(&limited, &workload, problem, now));
+    let mut last_crash_log = last_crash.map_or_default(|crash| evidence.log_before(&limited, &workload, crash));
+    if log.last().is_some() && log.last() == last_crash_log.last() {
+        last_crash_log.clear();
+    }
     let answer = Answer {
         operator_outage: operator::outage(&kubectl),
         fix: problem.as_ref().map(|problem| fix::command(&kubectl, &workload, &evidence, problem)),
-        log: problem.as_ref().map_or_default(|problem| evidence.log(&limited, &workload, problem, now)),
+        log,
+        last_crash: last_crash.cloned(),
+        last_crash_log,
         summary: Summary { health, problem, ..Summary::of(&workload, now) },
         other_problems: problems,
-        deadline: deadline(&workload),
+        deadline: deadline(&workload, now),
         submissions: evidence.submissions.split_off(evidence.submissions.len().saturating_sub(SUBMISSIONS)),
         requests: Requests::of(&workload, now),
         possible_causes,
@@ -126,9 +141,13 @@ fn text(workload: &Workload, answer: &Answer, now: Timestamp) -> Result<String> 
     let mut since_success = answer.submissions.iter().rev().take_while(|one| !has_worked(one));
     let newest_error = since_success.find_map(|one| one.detail.clone().or(one.reveal_problem.clone()));
     let others = answer.other_problems.iter().map(|problem| format!("{}: {}", problem.reason, problem.message));
-    let change = workload
-        .condition(IMAGE_CURRENT)
-        .filter(|it| [reason::UPDATE_PENDING, reason::UPDATING].contains(&&*it.reason));
+    let mut shown = vec![reason::UPDATE_PENDING, reason::UPDATING, reason::PINNED];
+    if is_only_undone(&workload.status) {
+        shown.extend([reason::UPDATE_FAILED, reason::ROLLED_BACK]);
+    }
+    let changes = [IMAGE_CURRENT, UP_TO_DATE].into_iter().filter_map(|type_| workload.condition(type_));
+    let changes = changes.filter(|change| shown.contains(&&*change.reason));
+    let is_rolled_back = answer.summary.problem.as_ref().is_some_and(evidence::is_about_removed_pod);
     let has_mechanisms = workload.status.neuron.as_ref().is_some_and(|neuron| !neuron.mechanisms.is_empty());
     let sections = [
         ("Run", answer.fix.iter().cloned().collect()),
@@ -145,8 +164,9 @@ fn text(workload: &Workload, answer: &Answer, now: Timestamp) -> Result<String> 
         ("Requests", answer.requests.as_ref().map_or_default(Requests::lines)),
         ("Last submissions", submissions(&answer.submissions, now)),
         ("Last chain error", newest_error.into_iter().collect()),
-        ("End of the log", answer.log.clone()),
-        ("Update", change.map(|change| change.message.clone()).into_iter().collect()),
+        (if is_rolled_back { "End of the failed pod's log" } else { "End of the log" }, answer.log.clone()),
+        ("Crashes and restarts", interruptions(answer, now)),
+        ("Update", changes.map(|change| change.message.clone()).collect()),
         ("Files", workload.status.pod.iter().filter_map(|pod| pod.files.clone()).collect()),
         ("Deadline", answer.deadline.iter().cloned().collect()),
         ("Other problems", others.collect()),
@@ -164,6 +184,18 @@ fn text(workload: &Workload, answer: &Answer, now: Timestamp) -> Result<String> 
         }
     }
     Ok(text)
+}
+
+fn interruptions(answer: &Answer, now: Timestamp) -> Vec<String> {
+    let mut lines = Vec::new();
+    if let Some(restarts) = answer.summary.restarts.filter(|restarts| *restarts > 0) {
+        lines.push(format!("restarts since yesterday: {restarts}"));
+    }
+    if let Some(crash) = &answer.last_crash {
+        lines.push(format!("last crash: {}", crashes::describe(crash, now)));
+        lines.extend(answer.last_crash_log.iter().map(|line| format!("  {line}")));
+    }
+    lines
 }
 
 fn verdict(summary: &Summary) -> String {
@@ -200,16 +232,22 @@ fn not_enabled(workload: &Workload) -> Vec<String> {
     notes
 }
 
-fn deadline(workload: &Workload) -> Option<String> {
+fn deadline(workload: &Workload, now: Timestamp) -> Option<String> {
     let watchdog = workload.status.watchdog.as_ref()?;
-    let when = match &watchdog.deadline_time {
-        Some(time) => time.0.to_string(),
-        None => format!("block {}", watchdog.deadline_block?),
+    let describe = |time| format!("{}, in {}", output::time(time), output::duration(output::seconds_since(now, time)));
+    let when = if let Some(time) = &watchdog.deadline_time {
+        describe(time.0)
+    } else {
+        let block = watchdog.deadline_block?;
+        match workload.status.time_of_block(block, now) {
+            Some(time) => format!("about {} (block {block})", describe(time)),
+            None => format!("block {block}"),
+        }
     };
     Some(format!("{when}: {}", watchdog.deadline_rule?.explanation()))
 }
 
-/// Returns the key figures of a workload, such as its earnings, restarts and rank.
+/// Returns the key figures of a workload, such as its earnings and rank.
 fn figures(workload: &Workload, summary: &Summary) -> Vec<String> {
     let mut lines = Vec::new();
     if let Some(alpha) = summary.alpha_per_day {
@@ -219,9 +257,6 @@ fn figures(workload: &Workload, summary: &Summary) -> Vec<String> {
     if let Some(alpha) = summary.alpha_per_day_yesterday {
         let change = summary.change.map_or_default(|change| format!(" ({} since)", output::change(change)));
         lines.push(format!("yesterday: {alpha:.2} alpha{change}"));
-    }
-    if let Some(restarts) = summary.restarts.filter(|restarts| *restarts > 0) {
-        lines.push(format!("restarts since yesterday: {restarts}"));
     }
     if !summary.is_miner() {
         let others = workload.status.epochs().0.last().and_then(|epoch| epoch.others_vtrust);

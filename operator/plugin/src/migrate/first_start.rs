@@ -69,6 +69,7 @@ pub(crate) fn finish(target: &Target) -> Result<()> {
     target.rewrite(|_, spec, annotations| {
         remove_instructions(spec);
         annotations.remove(FIRST_START);
+        Ok(())
     })
 }
 

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Context as _, Result};
-use crds::v1alpha1::files::DATA_VOLUME as VOLUME;
+use crds::v1alpha1::files::{DATA_VOLUME as VOLUME, SIDECAR_DIR, SIDECAR_ID, SIDECAR_VOLUME};
 use k8s_openapi::api::core::v1::{
-    Affinity, Capabilities, Container, EmptyDirVolumeSource, EnvVar, PodSpec, ResourceRequirements, SecurityContext,
-    Volume,
+    Affinity, Capabilities, Container, EmptyDirVolumeSource, EnvVar, PersistentVolumeClaimVolumeSource, PodSpec,
+    ResourceRequirements, SecurityContext, Volume, VolumeMount,
 };
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use sidecar_data::Settings;
@@ -17,6 +17,8 @@ use crate::cluster::pod_spec::{containers, mount, mounts};
 pub(crate) const DIRECTORY: &str = "/var/lib/mycelium-state";
 /// The maximum lifetime of the pod, in case the plugin is killed before it can delete the pod. No copy takes a week.
 const LIFETIME_SECONDS: i64 = 7 * 86400;
+/// The same for a pod that reads the log, which users often interrupt.
+const LOG_LIFETIME_SECONDS: i64 = 300;
 /// The memory limit of each container in the temporary pod. It is enough for the names of a few million files,
 /// and file contents are streamed.
 const MEMORY_MIB: u32 = 1024;
@@ -42,12 +44,35 @@ pub(crate) fn of_volumes(pod: &PodSpec, volumes: &[&str], settings: impl Fn(&str
     let claims = pod.volumes.iter().flatten().filter(|one| volumes.contains(&&*one.name)).cloned();
     let buffer = Volume { name: BUFFER.into(), empty_dir: Some(EmptyDirVolumeSource::default()), ..Volume::default() };
     made.volumes = Some(claims.chain([buffer]).collect());
+    Ok(placed_like(pod, made))
+}
+
+/// Builds a pod spec that mounts the sidecar's PVC read-only, as the sidecar's user.
+pub(super) fn of_log(pod: &PodSpec, claim_name: String) -> Result<PodSpec> {
+    let user = SecurityContext { run_as_user: Some(SIDECAR_ID), run_as_group: Some(SIDECAR_ID), ..<_>::default() };
+    let mounts = vec![VolumeMount { read_only: Some(true), ..mount(SIDECAR_VOLUME, SIDECAR_DIR) }];
+    let claim = Some(PersistentVolumeClaimVolumeSource { claim_name, read_only: None });
+    let made = PodSpec {
+        containers: vec![Container { volume_mounts: Some(mounts), ..idle_sidecar(pod, Some(&user))? }],
+        volumes: Some(vec![Volume {
+            name: SIDECAR_VOLUME.into(),
+            persistent_volume_claim: claim,
+            ..Volume::default()
+        }]),
+        active_deadline_seconds: Some(LOG_LIFETIME_SECONDS),
+        ..beside(pod)
+    };
+    Ok(placed_like(pod, made))
+}
+
+/// Limits `made` to the Kubernetes nodes on which `pod` can run, unless it already has one.
+fn placed_like(pod: &PodSpec, mut made: PodSpec) -> PodSpec {
     if made.node_name.is_none() {
         let node_affinity = pod.affinity.clone().and_then(|affinity| affinity.node_affinity);
         made.affinity = Some(Affinity { node_affinity, ..Affinity::default() });
         made.node_selector.clone_from(&pod.node_selector);
     }
-    Ok(made)
+    made
 }
 
 /// Returns the environment variable that passes the settings to the sidecar's `state` commands.

@@ -7,7 +7,7 @@ use std::process::Stdio;
 
 use anyhow::{Context as _, Result, bail};
 use crds::v1alpha1::files::DATA_VOLUME;
-use crds::v1alpha1::hold::FILES_OF;
+use crds::v1alpha1::hold::{FILES_OF, PURPOSE};
 use k8s_openapi::api::core::v1::{Pod, PodSpec};
 use serde_json::json;
 use sidecar_data::{ExportReport, SetSummary};
@@ -23,9 +23,6 @@ use crate::cluster::target::Target;
 use crate::cluster::wait::{Progress, Timeout};
 use crate::output;
 
-/// Label with the [`Purpose`] of a temporary pod.
-const PURPOSE: &str = "mycelium.network/purpose";
-
 /// What a temporary pod is for. A new pod replaces the one with the same purpose, which a killed command may have left.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Purpose {
@@ -33,7 +30,10 @@ pub(crate) enum Purpose {
     Archive,
     History,
     ImageCheck,
+    Log,
     Revert,
+    /// The operator knows this name as [`crds::v1alpha1::hold::SHELL_PURPOSE`].
+    Shell,
     /// These pods are only removed under a hold, so that a command that fails its checks does not end a running
     /// restore.
     Write,
@@ -62,6 +62,12 @@ impl VolumePod {
         state_volume(&pod).context("the pod has no spec.state volume: add that field, or use `store` for the store")?;
         let spec = manifest::of_volumes(&pod, &[DATA_VOLUME], |_| storage::settings(&target.workload))?;
         Self::start(target, purpose, &spec, timeout)
+    }
+
+    /// Starts a pod that can read the log archive on the sidecar's volume.
+    pub(crate) fn of_log(target: &Target, timeout: &Timeout) -> Result<Self> {
+        let claim = storage::sidecar_claim(target)?.context("it has never run with this hotkey")?;
+        Self::start(target, Purpose::Log, &manifest::of_log(&storage::model_pod(target)?, claim)?, timeout)
     }
 
     /// Creates a pod, and waits until its init containers have finished and its other containers have started.
@@ -170,7 +176,12 @@ fn progress(target: &Target, pod: Pod) -> Result<Progress<()>> {
         }
     }
     if status.phase.as_deref() == Some("Failed") {
-        bail!("the temporary pod has failed: {}", status.message.or(status.reason).unwrap_or_default());
+        let mut ends = status.container_statuses.into_iter().flatten().filter_map(|one| one.state?.terminated);
+        let of_container = ends.find_map(|end| end.message);
+        bail!(
+            "the temporary pod has failed: {}",
+            status.message.or(of_container).or(status.reason).unwrap_or_default()
+        );
     }
     let Some(containers) = status.container_statuses else {
         let unscheduled = status.conditions.into_iter().flatten().find_map(|condition| condition.message);

@@ -11,12 +11,12 @@ use tokio::sync::Mutex;
 
 use super::cache::{Cache, Reading};
 use crate::cluster::kubectl::{Kubectl, List};
-use crate::cluster::logs;
 use crate::cluster::operator;
 use crate::cluster::target::kube_node;
 use crate::cluster::usage::{Load, Statistics};
 use crate::cluster::workload::Workload;
 use crate::output::shell;
+use crate::view::log;
 use crate::view::plot::Plot;
 use crate::view::requests::Requests;
 use crate::view::summary::Summary;
@@ -30,7 +30,7 @@ const DETAIL_INTERVAL: Duration = Duration::from_secs(12);
 /// The minimum interval between reads of the weight plots. It is long because weights come from the rate-limited chain
 /// endpoint, and the consensus only changes once per epoch.
 const PLOT_INTERVAL: Duration = Duration::from_mins(1);
-const LOG_LINES: u32 = 20;
+const LOG_LINES: usize = 20;
 
 pub(super) struct Cluster {
     kubectl: Kubectl,
@@ -112,12 +112,13 @@ impl Cluster {
         let source =
             Arc::new(Source { kubectl: self.kubectl.in_namespace(workload.namespace()), workload: workload.clone() });
         let is_validator = workload.is_validator();
+        let has_group = is_validator && workload.status.group.as_ref().is_none_or(|group| group.shared_role.is_some());
         let (events, submissions, group, plots, log, load) = tokio::join!(
             source.read(true, &details.events, Source::events),
             source.read(true, &details.submissions, |source| source.sidecar("submissions")),
-            source.read(is_validator, &details.group, |source| source.sidecar("consensus")),
+            source.read(has_group, &details.group, |source| source.sidecar("consensus")),
             source.read(is_validator, &details.plots, |source| Plot::read(&source.kubectl, &source.workload)),
-            source.read(true, &details.log, |source| logs::last(&source.kubectl, &source.workload, LOG_LINES)),
+            source.read(true, &details.log, |source| log::last(&source.kubectl, &source.workload, LOG_LINES)),
             source.read(workload.pod().is_some(), &details.load, Source::load),
         );
 
@@ -134,7 +135,7 @@ impl Cluster {
         json!({
             "status": workload.status,
             "why": format!("kubectl mycelium why {arguments}"),
-            "logs": format!("kubectl mycelium logs {arguments} --tail=1000"),
+            "logs": format!("kubectl mycelium logs {arguments} --since=24h"),
             "peers": peers.collect::<BTreeMap<_, _>>(),
             "events": events,
             "submissions": submissions,

@@ -2,6 +2,8 @@
 //! the pod is down or the user lacks permission.
 
 use anyhow::Result;
+use crds::v1alpha1::CrashStatus;
+use crds::v1alpha1::annotations::ARCHIVED_CONTAINER;
 use crds::v1alpha1::conditions::{self as c, reason};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{ContainerStateTerminated, ContainerStatus, Pod};
@@ -11,8 +13,10 @@ use sidecar_util::http::{StatusBody, SubmissionBody, SubmissionState, Submission
 
 use crate::cluster::kubectl::Kubectl;
 use crate::cluster::last_lines;
+use crate::cluster::target::{annotation, is_running};
 use crate::cluster::workload::Workload;
 use crate::output::without_colours;
+use crate::view::log;
 use crate::view::problems::{self, Health, Problem};
 
 /// The reason reported when the status lags behind the chain.
@@ -162,6 +166,25 @@ impl Evidence {
         args
     }
 
+    /// Returns the last lines before a crash, if the archive has that container's log.
+    pub(super) fn log_before(&mut self, kubectl: &Kubectl, workload: &Workload, crash: &CrashStatus) -> Vec<String> {
+        const WHAT: &str = "last lines before the crash";
+        const LINES: usize = 10;
+        if crash.container != workload.main_container() {
+            return Vec::new();
+        }
+        let Some(pod) = self.pod.as_ref().filter(|pod| is_running(pod, "sidecar")) else {
+            let since = crash.time.0 - SignedDuration::from_mins(1);
+            let command = format!("kubectl mycelium logs {} --since-time={since}", workload.reference());
+            self.missing.push(format!("{WHAT}: no sidecar is running, so run `{command}`"));
+            return Vec::new();
+        };
+        if annotation(pod, ARCHIVED_CONTAINER).is_none() {
+            return Vec::new();
+        }
+        self.keep(WHAT, log::before_crash(kubectl, &workload.object_name(), crash, LINES)).unwrap_or_default()
+    }
+
     /// Returns the end of the log if the problem is caused by the program. After a rollback, returns the failed pod's
     /// log.
     pub(super) fn log(
@@ -171,7 +194,7 @@ impl Evidence {
         problem: &Problem,
         now: Timestamp,
     ) -> Vec<String> {
-        if [reason::ROLLED_BACK, reason::UPDATE_FAILED].contains(&&*problem.reason) {
+        if is_about_removed_pod(problem) {
             let all =
                 self.keep("last lines of the failed pod", last_lines::read(kubectl, workload)).unwrap_or_default();
             let failed = workload.status.history.iter().rfind(|entry| entry.result.is_barred());
@@ -187,6 +210,10 @@ impl Evidence {
         let args: Vec<&str> = args.iter().map(String::as_str).chain(["--tail=10", "--limit-bytes=8192"]).collect();
         self.keep("log", kubectl.run(&args)).iter().flat_map(|log| log.lines()).map(without_colours).collect()
     }
+}
+
+pub(super) fn is_about_removed_pod(problem: &Problem) -> bool {
+    [reason::ROLLED_BACK, reason::UPDATE_FAILED].contains(&&*problem.reason)
 }
 
 /// Returns whether a container runs beside a validator's program, such as a database. The status already says whether

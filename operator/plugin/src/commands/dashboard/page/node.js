@@ -27,6 +27,7 @@ export function nodeView({ fleet, now }, path, node, width, fleetAddress) {
     return h("div", back, h("div.card.empty", h("h1", { tabindex: -1 }, `There is no ${path}`), h("p", text)));
   }
   const { hotkey, neuron } = node?.status ?? {};
+  const others = (node?.status.problems ?? []).filter((problem) => problem.reason !== row.problem?.reason);
   const { Subnet, Active, ...ofKind } = figures(row);
   if (row.kind === "Miner") ofKind.Incentive = neuron?.incentive;
   // With spaces, a long name wraps between its words.
@@ -39,6 +40,7 @@ export function nodeView({ fleet, now }, path, node, width, fleetAddress) {
     h("div.heading", h("h1", { tabindex: -1 }, row.name), badge(row.health)),
     h("p.muted", `${row.kind} in ${row.namespace}`, hotkey && [", hotkey ", h("code", hotkey)], neuron?.axon && [", address ", h("code", neuron.axon.endpoint)]),
     row.problem && notice(row.health, h("strong", row.problem.reason), h("p", message(row.problem.message)), node && h("code", node.why)),
+    others.map((problem) => notice(problem.health, h("strong", problem.reason), h("p", message(problem.message)))),
     h("dl.card.facts", Object.entries(facts).map(([name, value]) => h("div", h("dt", name), h("dd", value ?? "–")))),
     node ? cards(node, row.kind === "Miner", now, width) : h("p.empty", "Loading…"),
   );
@@ -135,7 +137,7 @@ function revisions({ history, revision }, now) {
     const age = one.time && `, ${duration(secondsSince(one.time, now))} ago`;
     return [
       h("dt", `${one.revision}. ${one.change}: ${one.result}`, age, one.revision === revision && " (running)"),
-      (one.images ?? []).map((image) => h("dd", h("code", { title: image }, image.replace(/@(?:sha256:)?(.{7}).*/, "@$1")))),
+      (one.images ?? []).map((image) => h("dd", h("code", { title: image }, image.replace(/(?::HEAD)?@(?:sha256:)?(.{7}).*/, "@$1")))),
       one.cause && h("dd", `Failure: ${one.cause}`),
       one.retryBlock && h("dd", `Next attempt: after block ${one.retryBlock}`),
     ];

@@ -1,4 +1,4 @@
-// Submissions of the sidecar, Events of the operator and elections of the group, on one time axis and in one list.
+// Submissions of the sidecar, Events of the operator, crashes and elections, on one time axis and in one list.
 
 import { duration, h, icon, mark, message, secondsSince } from "./dom.js";
 
@@ -12,6 +12,7 @@ export function timeline(node, now, width, member) {
   const entries = [
     ...(node.submissions.data?.submissions ?? []).map(ofSubmission),
     ...(node.events.data ?? []).map(ofEvent),
+    ...(node.status.crashes ?? []).map(ofCrash),
     ...(node.group?.data?.elections ?? []).map((election) => ofElection(election, member)),
   ];
   entries.sort((a, b) => b.time - a.time);
@@ -21,7 +22,7 @@ export function timeline(node, now, width, member) {
     entries.length ? strip(entries, now, width) : node.events.data && h("p", "No recent activity."),
     h("ol.entries", items.slice(0, NEWEST)),
     older.length > 0 && h("details", h("summary", `${older.length} older`), h("ol.entries", older)),
-    h("p.note", "The sidecar keeps submissions for 48 hours. Kubernetes keeps Events, such as updates, rollbacks and failovers, for one hour by default."),
+    h("p.note", "Crashes are kept for 30 days, and submissions for 48 hours. Kubernetes keeps Events, such as updates, rollbacks and failovers, for one hour by default."),
   ];
 }
 
@@ -33,9 +34,10 @@ function ofSubmission(one) {
     finalized: ["ok", { commit: "committed", reveal: "revealed" }[one.call.split("_")[0]] ?? "set"],
     unchanged: ["ok", "unchanged"],
   };
-  const reveals = { committed: ["info", "committed"], revealed: ["ok", "revealed"], lost: ["failing", "lost"], replaced: ["info", "replaced"] };
+  const reveals = { committed: ["info", "committed"], revealed: ["ok", "revealed"], lost: ["failing", "lost"], replaced: ["info", "replaced"], unknown: ["info", "sent"] };
   const [state, outcome] = (one.state === "finalized" && reveals[one.reveal_state]) || outcomes[one.state] || ["info", one.state];
   const blocks = [one.block && `Block ${one.block}`, one.reveal_state === "committed" && `reveal from block ${one.reveal_block}`];
+  if (one.reveal_state === "unknown") blocks.push("but the sidecar has no record of the reveal, usually because it has restarted since");
   return {
     key: one.idempotency_key,
     isSubmission: true,
@@ -58,6 +60,11 @@ function ofEvent(event) {
     title: event.reason ?? "Event",
     text: event.message,
   };
+}
+
+function ofCrash({ time, container, count, cause, revision }) {
+  const text = `Container \`${container}\`${revision ? ` of revision ${revision}` : ""}: ${cause}${count > 1 ? `, ${count} times in a row` : ""}`;
+  return { key: `crash ${container} ${time}`, lane: "Crashes", time: new Date(time), state: "failing", title: "Crashed", text };
 }
 
 function ofElection({ term, time_s, leader, reason }, member) {
