@@ -12,7 +12,7 @@ use crate::view::files;
 
 /// Restart a validator or miner as soon as it is safe.
 ///
-/// The operator replaces the pod. If you restart several validators or miners of one Network, they take turns.
+/// The operator replaces the pod. The validators of one Network take turns, and so do its miners.
 #[derive(clap::Args)]
 #[command(after_help = "Examples:
   kubectl mycelium restart val-1

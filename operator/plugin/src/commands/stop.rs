@@ -1,12 +1,16 @@
 //! `stop`: suspends a workload, and records that `start` may resume it.
 
 use anyhow::Result;
+use crds::v1alpha1::Network;
 
 use crate::cluster::kubectl::Kubectl;
 use crate::cluster::selection::Selection;
+use crate::cluster::storage::network_resource;
 use crate::cluster::suspension::{self, Suspension};
 use crate::cluster::target::Target;
 use crate::cluster::wait::Wait;
+use crate::cluster::workload::Workload;
+use crate::output;
 
 /// Stop a validator or miner until you start it again.
 ///
@@ -39,9 +43,35 @@ fn stop(kubectl: &Kubectl, name: &str, args: &Args) -> Result<()> {
             "was already suspended, and now stays stopped until `start`"
         }
     };
+    if let Some(warning) = majority_warning(&target) {
+        output::note(&warning);
+    }
     if !args.wait.is_on {
         return target.say("stop requested");
     }
     target.until_stopped(&args.wait.timeout)?;
     target.say(result)
+}
+
+/// Returns a warning if the validators that keep running can no longer write to a store that is in use. Returns `None`
+/// if the user may not read the Network or its validators.
+fn majority_warning(target: &Target) -> Option<String> {
+    let network = target.workload.network();
+    let group = target.kubectl.get::<Network>(&[&network_resource(network)]).ok()?.status?.group?;
+    if !target.workload.is_validator() || !group.has_keys {
+        return None;
+    }
+    let mut stopped = Workload::list(&target.kubectl, true).or_else(|_| Workload::list(&target.kubectl, false)).ok()?;
+    stopped.retain(|one| one.is_validator() && one.is_suspended());
+    let stopped: Vec<String> = stopped.iter().map(|one| format!("{}/{}", one.namespace(), one.name())).collect();
+    let voters = group.voters.len();
+    let running =
+        group.voters.iter().filter(|voter| voter.name.as_ref().is_none_or(|name| !stopped.contains(name))).count();
+    (running > 0 && 2 * running <= voters).then(|| {
+        format!(
+            "warning: without {}, only {running} of the {voters} voters in Network {network} run, \
+             so its store accepts no writes until you start enough of them. Weights are not affected",
+            target.workload.reference()
+        )
+    })
 }

@@ -35,6 +35,9 @@ fn skip(workload: &Workload) -> Option<&'static str> {
     if !workload.spec["updates"].is_object() {
         return Some("auto-updates are not enabled");
     }
+    if workload.condition(IMAGE_CURRENT).is_some_and(|condition| condition.reason == reason::PINNED) {
+        return Some("source.ref pins a git commit");
+    }
     why_not_running(workload)
 }
 
@@ -61,6 +64,7 @@ fn update(kubectl: &Kubectl, name: &str, args: &Args) -> Result<()> {
         match condition.reason.as_str() {
             _ if !is_answered => Ok(now.explain(IMAGE_CURRENT)),
             reason::AS_EXPECTED | reason::UPDATING => Ok(Progress::Done(false)),
+            reason::PINNED => bail!("{name} is pinned: {}", condition.message),
             _ => bail!("nothing has changed: {}", condition.message),
         }
     })?;

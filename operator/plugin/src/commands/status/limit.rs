@@ -51,16 +51,15 @@ pub(super) fn report(kubectl: &Kubectl, workloads: &[Workload]) -> Option<String
         let path = format!("--raw=/api/v1/namespaces/{namespace}/pods/{name}:9944/proxy/metrics");
         metrics.extend(in_time().run(&["get", &path]).ok());
     }
-    let cause = match short {
-        Some(condition) => text(&condition["message"]),
-        // Check the metrics too. The condition only covers the operator's reads, which the gateway still serves
-        // promptly while the calls of a few busy programs are queued.
-        None if metrics.iter().any(|one| is_used_up(one)) => {
-            "calls are queued at the gateway: make fewer calls, or use your own subtensor node"
-        }
-        None => return None,
+    // The condition only covers the operator's reads. The gateway serves those promptly while the calls of a few busy
+    // programs are queued, and an overloaded server delays them without any limit.
+    let cause = if metrics.iter().any(|one| is_used_up(one)) {
+        "You are hitting the rate limit: calls are queued at the gateway: make fewer calls, or use your own subtensor node"
+            .to_owned()
+    } else {
+        format!("The chain is slow to read: {}", text(&short?["message"]))
     };
-    Some(format!("\nYou are hitting the rate limit: {cause}\n{}", users(&metrics.join("\n"), &pods(""))))
+    Some(format!("\n{cause}\n{}", users(&metrics.join("\n"), &pods(""))))
 }
 
 /// Returns whether a gateway's clients wait for a long time, or use most of the calls that it allows.
