@@ -2,6 +2,7 @@
 
 pub(crate) mod control;
 pub(crate) mod disk;
+pub(crate) mod environment;
 pub(crate) mod hold;
 pub(crate) mod kube_node;
 pub(crate) mod kubectl;
@@ -20,5 +21,6 @@ pub(crate) mod storage;
 pub(crate) mod suspension;
 pub(crate) mod target;
 pub(crate) mod usage;
+pub(crate) mod variables;
 pub(crate) mod wait;
 pub(crate) mod workload;

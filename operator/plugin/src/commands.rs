@@ -10,6 +10,7 @@ mod backup;
 mod copy;
 mod dashboard;
 mod doctor;
+mod env;
 mod history;
 mod import;
 mod install;
@@ -21,6 +22,7 @@ mod report;
 mod restart;
 mod restore;
 mod retry;
+mod shell;
 mod start;
 mod status;
 mod stop;
@@ -59,6 +61,9 @@ pub(crate) enum Command {
     #[command(alias = "suspend")]
     Stop(stop::Args),
     Restart(restart::Args),
+    Env(env::Args),
+    #[command(aliases = ["exec", "sh"])]
+    Shell(shell::Args),
     Move(r#move::Args),
     Update(update::Args),
     #[command(alias = "rollback")]
@@ -90,6 +95,8 @@ pub(crate) fn run(kubectl: &Kubectl, command: &Command) -> Result<ExitCode> {
         Command::Start(args) => succeeded(start::run(kubectl, args)),
         Command::Stop(args) => succeeded(stop::run(kubectl, args)),
         Command::Restart(args) => succeeded(restart::run(kubectl, args)),
+        Command::Env(args) => succeeded(env::run(kubectl, args)),
+        Command::Shell(args) => shell::run(kubectl, args),
         Command::Move(args) => succeeded(r#move::run(kubectl, args)),
         Command::Update(args) => succeeded(update::run(kubectl, args)),
         Command::Undo(args) => succeeded(undo::run(kubectl, args)),

@@ -11,8 +11,10 @@ const GUESSES: &[(&[&str], &str)] = &[
         &["delete", "remove", "rm", "down"],
         "`kubectl delete validator NAME` removes a validator, and `kubectl mycelium stop NAME` only stops it",
     ),
-    (&["exec", "shell", "sh"], "to open a shell, run `kubectl exec -it validator-NAME -- sh`"),
-    (&["edit", "env", "set"], "to change a validator, run `kubectl edit validator NAME`"),
+    (
+        &["edit", "set"],
+        "`kubectl mycelium env NAME KEY=VALUE` sets a variable, and `kubectl edit validator NAME` changes anything else",
+    ),
     (&["reload"], "to replace a pod, run `kubectl mycelium restart NAME`"),
     (
         &["revert"],

@@ -27,7 +27,7 @@ const GROUPS: &[(&str, &[&str])] = &[
     ("Monitoring", &["status", "top", "logs", "dashboard"]),
     ("Troubleshooting", &["why", "doctor", "acknowledge", "report"]),
     ("Update", &["update", "approve", "history", "undo", "retry"]),
-    ("Maintenance", &["stop", "start", "restart", "move", "backup", "restore"]),
+    ("Maintenance", &["stop", "start", "restart", "env", "shell", "move", "backup", "restore"]),
 ];
 
 /// Returns `root` with a help template that lists its subcommands in groups.

@@ -4,6 +4,7 @@
 //! |---|---|---|
 //! | [`read`] | None | `backup`, `history`, `adopt --back` |
 //! | [`read_stopped`] | `BackingUp` | `backup all --stop` |
+//! | [`edit`] | `ShellOpen` | `shell` |
 //! | [`replace`] | `Restoring` | `restore` |
 //! | [`Arrival`] | `WaitingForData` | `prepare`, `copy`, `adopt` |
 //!
@@ -14,11 +15,13 @@
 
 pub(crate) mod manifest;
 pub(crate) mod pod;
+pub(crate) mod shell;
 pub(crate) mod transfer;
 
 use anyhow::{Context as _, Result, ensure};
 use crds::v1alpha1::hold::{Hold, HoldReason, Holds};
 
+use self::pod::VolumePod;
 use crate::cluster::control::{Control, Pods};
 use crate::cluster::hold::{self, Taken};
 use crate::cluster::sidecar::Unchanged;
@@ -50,6 +53,37 @@ pub(crate) fn read_stopped<C: Control, T>(
     removed?;
     taken.release(control, |_| ())?;
     copied
+}
+
+/// Lets the user change the files of a stopped workload. `start` gets the hold's ID, and starts the temporary pod.
+///
+/// Unlike a restore, this ends no other command. A backup reads the files as it does beside a running workload.
+pub(crate) fn edit<C: Control, P, T>(
+    control: &C,
+    timeout: &Timeout,
+    start: impl FnOnce(&str) -> Result<(VolumePod, P)>,
+    work: impl FnOnce(&(VolumePod, P)) -> Result<T>,
+) -> Result<T> {
+    let refuse = |holds: &Holds, reasons: &[HoldReason]| match reasons.iter().find(|one| holds.get(**one).is_some()) {
+        Some(reason) => Err(hold::refusal(&control.name(), *reason)),
+        None => Ok(()),
+    };
+    let taken = Taken::take(control, HoldReason::ShellOpen, |holds, _| {
+        refuse(holds, &[HoldReason::ShellOpen, HoldReason::Restoring, HoldReason::WaitingForData])
+    })?;
+    let renew = |control: &C| drop(taken.change(control, |hold| hold.renewals += 1));
+    let (result, removed) = control.renewing(renew, || {
+        let started = match taken.until_in_force(control, timeout).and_then(|()| start(&taken.id)) {
+            Ok(started) => started,
+            Err(error) => return (Err(error), Ok(())),
+        };
+        let checked = taken.verify(control).and_then(|holds| refuse(&holds, &[HoldReason::Restoring]));
+        (checked.and_then(|()| work(&started)), control.remove_pods(Pods::Only(&started.0.name)))
+    });
+    // If the pod is still there, the hold expires, and the operator deletes the pod.
+    removed?;
+    taken.release(control, |_| ())?;
+    result
 }
 
 /// What a workload waits for once [`replace`] has written its volumes.

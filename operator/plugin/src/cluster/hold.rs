@@ -58,7 +58,7 @@ pub(crate) fn refuse_half_restored(name: &str, holds: &Holds) -> Result<()> {
 /// A hold that this command has taken. Dropping it leaves the hold in place, as a crash would.
 pub(crate) struct Taken {
     reason: HoldReason,
-    id: String,
+    pub(crate) id: String,
     /// Whether an earlier command had the hold.
     pub(crate) is_inherited: bool,
 }

@@ -7,7 +7,7 @@ use super::control::{Control, Pods};
 use super::hold::{self, Taken};
 use super::suspension::{self, Suspension};
 
-/// The holds that `start` only ends with `--force`. A backup's hold ends by itself.
+/// The holds that `start` only ends with `--force`. Those of backups and shells end by themselves.
 const FORCED: [HoldReason; 4] =
     [HoldReason::Restoring, HoldReason::MigrationReverted, HoldReason::RestoreUnconfirmed, HoldReason::RestoringStore];
 

@@ -65,6 +65,9 @@ fn start(kubectl: &Kubectl, name: &str, args: &Args) -> Result<()> {
         Started::Already if target.workload.status.holds.iter().any(|hold| hold.reason == HoldReason::BackingUp) => {
             target.say("is stopped for a backup, and starts when that ends")
         }
+        Started::Already if target.workload.status.holds.iter().any(|hold| hold.reason == HoldReason::ShellOpen) => {
+            target.say("has an open shell, and starts when that exits")
+        }
         Started::Already => target.say("is not waiting for this command"),
         Started::AwaitsData => target
             .say("resumed, and is waiting for its data: repeat `adopt`, or run `start` again once `copy` has finished"),

@@ -1,7 +1,7 @@
 //! Refuses a downgrade while a validator or miner is held, because an older operator might start it.
 
 use anyhow::Result;
-use crds::v1alpha1::hold::{self, HoldReason, Holds};
+use crds::v1alpha1::hold::{self, Holds};
 use k8s_openapi::api::core::v1::ConfigMap;
 
 use super::check::Check;
@@ -29,15 +29,15 @@ fn problems(record: &ConfigMap) -> Vec<String> {
         let (state, advice) = (hold.reason.describe(), hold.reason.advice(&workload));
         format!("{workload} in {namespace} {state}, and an older operator could start it: {advice}")
     };
-    // A backup's hold only expires while the workload exists, but a backup leaves the files of a deleted one intact.
+    // A hold only expires while the workload exists, but such a hold does not mean that the files are incomplete.
     let owners = record.metadata.owner_references.as_deref().unwrap_or_default();
     let is_deleted = !owners.is_empty() && owners.iter().all(|owner| owner.kind == "PersistentVolumeClaim");
-    holds.holds.iter().filter(|hold| !is_deleted || hold.reason != HoldReason::BackingUp).map(describe).collect()
+    holds.holds.iter().filter(|hold| !is_deleted || !hold.reason.expires()).map(describe).collect()
 }
 
 #[cfg(test)]
 mod tests {
-    use crds::v1alpha1::hold::Hold;
+    use crds::v1alpha1::hold::{Hold, HoldReason};
     use serde_json::json;
 
     use super::*;
