@@ -67,6 +67,8 @@ STEPS = {
             threads=3,
         ),
     ],
+    # The test of the log kills the API server.
+    "daily-work": [Batch(["plugin::daily::"], threads=3), Batch(["plugin::daily::log::"])],
     "adopt": [Batch(["plugin::adopt::"], threads=3)],
     "adopt-results": [Batch(["plugin::adopt::result::", "plugin::adopt::rounds::"], threads=3)],
     "backup": [Batch(["backup::"])],

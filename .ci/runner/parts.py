@@ -65,6 +65,7 @@ ALL = {
     "docs": ["docs"],
     "operator": ["operator"],
     "plugin": ["plugin"],
+    "daily-work": ["daily-work"],
     "adopt": ["adopt"],
     "adopt-results": ["adopt-results"],
     "machines": ["machines"],

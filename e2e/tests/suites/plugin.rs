@@ -2,6 +2,7 @@
 
 pub(crate) mod actions;
 mod adopt;
+mod daily;
 mod dashboard;
 mod import;
 mod status;

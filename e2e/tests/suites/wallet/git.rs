@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::repository::{create_login, push, serve, spec};
 use super::subnet::{Chain, PATIENCE, Subnet, image};
-use crate::plugin::actions::succeeds;
+use crate::plugin::actions::{fails, succeeds};
 use crate::world::condition_of;
 
 const NODE: &str = "validator/validator";
@@ -77,7 +77,32 @@ fn manifest_of_the_page_follows_its_branch_and_goes_back_without_servers() -> Re
         "{history}"
     );
     succeeds(subnet, &["restart", "validator"])?;
-    until_proven(subnet, &good, "abccc")
+    until_proven(subnet, &good, "abccc")?;
+    check_daily_work(subnet, &first)
+}
+
+/// Reads the log of the failed commit, opens shells, and returns to the first commit by its short hash.
+fn check_daily_work(subnet: &Subnet, first: &str) -> Result<()> {
+    let log = succeeds(subnet, &["logs", "validator", "--since=1h"])?;
+    ensure!(log.contains("broken") && log.contains("revision 4 (update)") && !log.contains("gap:"), "{log}");
+
+    let shell = ["shell", "validator", "--", "python", "-c", "import os, scoring, sys; print(sys.prefix, os.getcwd())"];
+    ensure!(succeeds(subnet, &shell)? == "/code/subnet/.venv /code/subnet\n");
+    succeeds(subnet, &["stop", "validator"])?;
+    ensure!(succeeds(subnet, &shell)? == "/code/subnet/.venv /code/subnet\n");
+
+    let patch = json!({ "spec": { "source": { "ref": &first[..7] } } });
+    subnet.run(&["patch", NODE, "--type=merge", &format!("--patch={patch}")])?;
+    succeeds(subnet, &["start", "validator", "--wait=false"])?;
+    let message = until_reason(subnet, "ImageCurrent", "Pinned")?;
+    ensure!(message.contains(&first[..7]), "{message}");
+    fails(subnet, &["update", "validator"], "is pinned")?;
+    let history = succeeds(subnet, &["history", "validator"])?;
+    ensure!(
+        history.lines().any(|line| line.contains('*') && line.contains(&format!("subnet@{first:.7},"))),
+        "{history}"
+    );
+    Ok(())
 }
 
 #[test]

@@ -1,4 +1,4 @@
-"""Uses the dashboard in Chromium: `browser.py SCENARIO EMPTY_NAMESPACE`. `dashboard.rs` starts it."""
+"""Uses the dashboard in Chromium: `browser.py SCENARIO NAMESPACE`. `dashboard.rs` starts it."""
 
 import json
 import os
@@ -214,6 +214,19 @@ def access(page: Page, namespace: str, folder: Path) -> None:
     assert not redirect.exists()
 
 
+def miner(page: Page, namespace: str, _folder: Path) -> None:
+    """A miner behind the gate that nobody has asked yet, and that a new registration will soon replace."""
+    with dashboard("-n", namespace, "--no-browser") as address:
+        page.goto(address)
+        expect(page.locator("tbody tr")).to_contain_text(re.compile(r"not yet.*[01] registration"))
+        page.get_by_role("link", name="miner", exact=True).click()
+        expect(page.locator(".facts")).to_contain_text(re.compile(r"Answerednot yet.*UID safe[01] registration"))
+        expect(page.locator("#requests th")).to_contain_text(["Result", "Hour", "Day"])
+        expect(page.locator("#timeline")).to_contain_text(re.compile(r"Crashed.*main.*exit code 3"))
+        expect(page.locator("main")).to_contain_text("on the subnet will deregister this hotkey")
+        fits_a_phone(page)
+
+
 def idle_validator(name: str) -> dict[str, Any]:
     """It is paused and gets no pod."""
     template = {"spec": {"containers": [{"name": "validator", "image": "none"}]}}
@@ -295,7 +308,7 @@ def fleet(page: Page, namespace: str, _folder: Path) -> None:
 
 
 def main() -> None:
-    scenario = {"validator": validator, "access": access, "fleet": fleet}[sys.argv[1]]
+    scenario = {"validator": validator, "miner": miner, "access": access, "fleet": fleet}[sys.argv[1]]
     chromium = shutil.which("chromium") or sys.exit("`chromium` is not in PATH: apt-get install chromium")
     expect.set_options(timeout=PATIENCE_MS)
     urls: list[str] = []
