@@ -1,7 +1,7 @@
 //! `stop`: suspends a workload, and records that `start` may resume it.
 
 use anyhow::Result;
-use crds::v1alpha1::Network;
+use crds::v1alpha1::{Network, NetworkGroupStatus, VoterStatus};
 
 use crate::cluster::kubectl::Kubectl;
 use crate::cluster::selection::Selection;
@@ -64,14 +64,32 @@ fn majority_warning(target: &Target) -> Option<String> {
     let mut stopped = Workload::list(&target.kubectl, true).or_else(|_| Workload::list(&target.kubectl, false)).ok()?;
     stopped.retain(|one| one.is_validator() && one.is_suspended());
     let stopped: Vec<String> = stopped.iter().map(|one| format!("{}/{}", one.namespace(), one.name())).collect();
-    let voters = group.voters.len();
-    let running =
-        group.voters.iter().filter(|voter| voter.name.as_ref().is_none_or(|name| !stopped.contains(name))).count();
-    (running > 0 && 2 * running <= voters).then(|| {
+    minority(&group, &stopped).map(|running| {
+        let voters = group.voters.len();
         format!(
             "warning: without {}, only {running} of the {voters} voters in Network {network} run, \
              so its store accepts no writes until you start enough of them. Weights are not affected",
             target.workload.reference()
         )
     })
+}
+
+/// Returns how many voters still run, if there are some, but too few for a majority.
+fn minority(group: &NetworkGroupStatus, stopped: &[String]) -> Option<usize> {
+    let runs = |voter: &&VoterStatus| voter.name.as_ref().is_none_or(|name| !stopped.contains(name));
+    let running = group.voters.iter().filter(runs).count();
+    (running > 0 && 2 * running <= group.voters.len()).then_some(running)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_validators_that_are_left_without_a_majority_need_a_warning() {
+        let names = ["a/1", "a/2", "b/1"].map(String::from);
+        let voters = names.iter().map(|name| VoterStatus { name: Some(name.clone()), ..VoterStatus::default() });
+        let group = NetworkGroupStatus { voters: voters.collect(), ..NetworkGroupStatus::default() };
+        assert_eq!([1, 2, 3].map(|count| minority(&group, &names[..count])), [None, Some(1), None]);
+    }
 }

@@ -309,6 +309,17 @@ mod tests {
     use super::*;
 
     #[test]
+    fn deadline_block_is_also_given_as_a_time() {
+        let mut workload = problems::tests::validator(100, &[]);
+        let block = workload.status.neuron.as_ref().unwrap().last_weights_block + 400;
+        let watchdog = json!({ "deadlineBlock": block, "deadlineRule": "WeightsExpire" });
+        workload.status.watchdog = serde_json::from_value(watchdog).unwrap();
+        let (now, hour) = (problems::tests::NOW, SignedDuration::from_hours(1));
+        let text = deadline(&workload, now).unwrap();
+        assert!(text.starts_with(&format!("about {}, in ", output::time(now + hour))), "{text}");
+    }
+
+    #[test]
     fn missing_state_and_updates_are_named() {
         let own_volume = json!({ "template": { "spec": { "volumes": [{ "persistentVolumeClaim": {} }] } } });
         for (spec, expected) in [
