@@ -155,7 +155,17 @@ fn restored_image(follower: &Follower) -> Result<()> {
     follower.plugin(&["backup", "all", path])?;
     follower.plugin(&["restore", "all", path, "--replace", "--yes"])?;
     follower.until_weights_of(&follower.digest)?;
-    ensure!(follower.until_reason("UpdateFailed")?.contains("undone before the backup"));
+    let of_cluster = follower.until_reason("UpdateFailed")?;
+    ensure!(of_cluster.contains("a user rolled it back"), "the cluster's history was not kept: {of_cluster}");
+
+    // A new cluster has no history, so the backup must supply it.
+    follower.plugin(&["stop", "validator"])?;
+    follower.subnet.run(&["delete", "configmap", "validator-validator-last-good"])?;
+    follower.plugin(&["restore", "all", path, "--replace", "--yes"])?;
+    follower.plugin(&["start", "validator"])?;
+    follower.until_weights_of(&follower.digest)?;
+    let of_backup = follower.until_reason("UpdateFailed")?;
+    ensure!(of_backup.contains("undone before the backup"), "{of_backup}");
     follower.until_weights_of(&follower.repository.release("1.0.0", &program("pass"))?).map(drop)
 }
 
