@@ -29,8 +29,11 @@ const SILENCE_MAX: Duration = Duration::from_mins(5);
 /// The sustained rate at which lines are archived, which is about 2,000 ordinary lines a second. It limits the load on
 /// the kubelet, the API server and the volume.
 const BYTES_PER_SECOND: u32 = 256 << 10;
-/// How much output beyond that rate is archived at once. It covers the kubelet's files of two runs.
-const BURST_BYTES: u32 = 32 << 20;
+/// How fast a burst is read. At full speed, it would use up the sidecar's share of a busy CPU, and so delay signing.
+const BURST_BYTES_PER_SECOND: u32 = 2 << 20;
+/// How much output beyond the sustained rate is archived at once. Reading it takes less than the ten seconds between
+/// two of the kubelet's rotations, because the kubelet silently skips a file if its reader is two behind.
+const BURST_BYTES: u32 = 16 << 20;
 /// How long to ignore a container that has exceeded the rate.
 const FLOOD_PAUSE: Duration = Duration::from_secs(30);
 /// How many of the ignored lines are archived after that pause, because they may explain a crash.
@@ -63,6 +66,7 @@ pub(super) struct Follower<'a> {
     paid_off: Instant,
     /// Whether lines are being skipped after a flood.
     is_skipping: bool,
+    is_stopping: bool,
     /// Whether the last response has ended with its run. The kubelet deletes that run's log when the next run exits.
     has_read_whole_run: bool,
     pause: Duration,
@@ -76,12 +80,21 @@ struct Response {
 
 impl<'a> Follower<'a> {
     pub(super) fn new(pods: Api<Pod>, config: &'a ArchiveConfig) -> Self {
-        Self { pods, config, paid_off: Instant::now(), is_skipping: false, has_read_whole_run: false, pause: PAUSE_MIN }
+        Self {
+            pods,
+            config,
+            paid_off: Instant::now(),
+            is_skipping: false,
+            is_stopping: false,
+            has_read_whole_run: false,
+            pause: PAUSE_MIN,
+        }
     }
 
     /// Archives the log until `stop` is cancelled, and then its last lines.
     pub(super) async fn run(mut self, stop: &CancellationToken) {
         stop.run_until_cancelled(self.follow()).await;
+        self.is_stopping = true;
         self.paid_off = Instant::now();
         let mut result = self.copy(false).await;
         if matches!(result, Err(Error::Flood)) {
@@ -134,7 +147,7 @@ impl<'a> Follower<'a> {
             }
             is_first = false;
             self.is_skipping = false;
-            self.append(&mut archive, &lines)?;
+            self.append(&mut archive, &lines).await?;
         }
         // A run that fails before it prints anything must not hide the end of the run before it.
         if is_first && !resume.has_met_cursor() {
@@ -181,7 +194,7 @@ impl<'a> Follower<'a> {
                         archive.push(first.time, Kind::Note, missing.as_bytes());
                     }
                     has_lines = true;
-                    self.append(archive, &lines)?;
+                    self.append(archive, &lines).await?;
                 }
             }
         }
@@ -208,7 +221,7 @@ impl<'a> Follower<'a> {
         Ok(Response { body: Box::pin(body), splitter: Splitter::default() })
     }
 
-    fn append(&mut self, archive: &mut Archive, lines: &[Line]) -> Result<(), Error> {
+    async fn append(&mut self, archive: &mut Archive, lines: &[Line]) -> Result<(), Error> {
         /// What a record takes beside its text.
         const OVERHEAD: usize = 34;
         let mut bytes = 0;
@@ -225,6 +238,10 @@ impl<'a> Follower<'a> {
         if self.paid_off - now > Duration::from_secs((BURST_BYTES / BYTES_PER_SECOND).into()) {
             self.is_skipping = true;
             return Err(Error::Flood);
+        }
+        // Ordinary output never gets this far ahead, and a stopping sidecar has no time to lose.
+        if self.paid_off - now > Duration::from_secs(1) && !self.is_stopping {
+            sleep(Duration::from_secs(bytes as u64) / BURST_BYTES_PER_SECOND).await;
         }
         Ok(())
     }

@@ -209,10 +209,11 @@ async fn flood_is_skipped_except_for_its_last_lines() {
         world.print(10, &" ".repeat(1000));
     }
     let mut follower = world.follower(&config);
-    assert!(timeout(FLOOD_PAUSE + PAUSE_MAX, follower.follow()).await.is_err());
+    assert!(timeout(2 * FLOOD_PAUSE, follower.follow()).await.is_err());
     let lines = world.archived();
     let gap = lines.iter().position(|line| line == FLOOD).unwrap();
-    assert!((32_000..33_000).contains(&gap), "{gap}");
+    // The burst, and what the sustained rate adds while it is read.
+    assert!((18_000..19_000).contains(&gap), "{gap}");
     assert_eq!(lines[gap + 1..], (39_001..=40_000).map(|number| number.to_string()).collect::<Vec<_>>());
 }
 
