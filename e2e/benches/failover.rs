@@ -1,5 +1,5 @@
-//! Measures the cost of a failover, a bad release, `spec.source`, a migration, a backup, a miner's faults and an idle
-//! validator or miner, on a local cluster with three Kubernetes nodes.
+//! Measures the cost of a failover, a bad release, `spec.source`, a migration, a backup, the log archive, a miner's
+//! faults and an idle validator or miner, on a local cluster with three Kubernetes nodes.
 //!
 //! The first two scenarios come from the test suite, and include all their checks.
 
@@ -20,6 +20,8 @@ mod backup;
 mod busy;
 #[path = "failover/idle.rs"]
 mod idle;
+#[path = "failover/log.rs"]
+mod log;
 #[path = "failover/source.rs"]
 mod source;
 #[path = "../tests/suites"]
@@ -104,6 +106,7 @@ fn main() -> Result<ExitCode> {
             Ok(vec![row("adopt_downtime_s", "s", shared.measure(adopt::downtime_seconds)?, 60.0)])
         }),
         Bench::new(&backup::NAMES, || shared.measure(backup::measure)),
+        Bench::new(&log::NAMES, || shared.measure(log::measure)),
         Bench::new(&["miner_dead_why_s", "miner_dead_message_s"], || {
             let (why, message) = shared.measure(miners::dead_server::seconds)?;
             Ok(vec![row("miner_dead_why_s", "s", why, 120.0), row("miner_dead_message_s", "s", message, 300.0)])
