@@ -43,16 +43,25 @@ pub(crate) fn read_stopped<C: Control, T>(
 ) -> Result<T> {
     let taken =
         Taken::take(control, HoldReason::BackingUp, |holds, _| hold::refuse_half_restored(&control.name(), holds))?;
-    // A failed renewal is harmless unless the hold expires, which the release then reports.
-    let renew = |control: &C| drop(taken.change(control, |hold| hold.renewals += 1));
-    let (copied, removed) = control.renewing(renew, || {
+    renew_then_release(control, &taken, || {
         let copied = taken.until_in_force(control, timeout).and_then(|()| stream());
         (copied, control.remove_pods(Pods::Only(pod)))
-    });
+    })
+}
+
+/// Renews an expiring hold while `work` runs. `work` returns its result, and whether it removed its temporary pod.
+fn renew_then_release<C: Control, T>(
+    control: &C,
+    taken: &Taken,
+    work: impl FnOnce() -> (Result<T>, Result<()>),
+) -> Result<T> {
+    // A failed renewal is harmless unless the hold expires, which the release then reports.
+    let renew = |control: &C| drop(taken.change(control, |hold| hold.renewals += 1));
+    let (result, removed) = control.renewing(renew, work);
     // If the pod is still there, the hold expires, and the operator deletes the pod.
     removed?;
     taken.release(control, |_| ())?;
-    copied
+    result
 }
 
 /// Lets the user change the files of a stopped workload. `start` gets the hold's ID, and starts the temporary pod.
@@ -71,19 +80,14 @@ pub(crate) fn edit<C: Control, P, T>(
     let taken = Taken::take(control, HoldReason::ShellOpen, |holds, _| {
         refuse(holds, &[HoldReason::ShellOpen, HoldReason::Restoring, HoldReason::WaitingForData])
     })?;
-    let renew = |control: &C| drop(taken.change(control, |hold| hold.renewals += 1));
-    let (result, removed) = control.renewing(renew, || {
+    renew_then_release(control, &taken, || {
         let started = match taken.until_in_force(control, timeout).and_then(|()| start(&taken.id)) {
             Ok(started) => started,
             Err(error) => return (Err(error), Ok(())),
         };
         let checked = taken.verify(control).and_then(|holds| refuse(&holds, &[HoldReason::Restoring]));
         (checked.and_then(|()| work(&started)), control.remove_pods(Pods::Only(&started.0.name)))
-    });
-    // If the pod is still there, the hold expires, and the operator deletes the pod.
-    removed?;
-    taken.release(control, |_| ())?;
-    result
+    })
 }
 
 /// What a workload waits for once [`replace`] has written its volumes.

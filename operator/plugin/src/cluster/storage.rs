@@ -68,8 +68,7 @@ pub(crate) fn check_scores_are_on_volume(target: &Target) -> Result<()> {
         return Ok(());
     }
     let containers = template(&target.workload).containers;
-    let name = target.workload.spec["sidecar"]["containers"][0].as_str();
-    let program = containers.into_iter().find(|one| name.is_none_or(|name| name == one.name)).unwrap_or_default();
+    let program = containers.into_iter().find(|one| one.name == target.workload.main_container()).unwrap_or_default();
     let scores = home::of(&program, home::OF_IMAGE).join(home::BITTENSOR).join("miners");
     let scores = output::shell([&*scores.to_string_lossy()]);
     let flags = output::shell(target.kubectl.flags().iter().map(String::as_str));
@@ -152,8 +151,7 @@ pub(crate) fn model_pod(target: &Target) -> Result<PodSpec> {
         let claim = PersistentVolumeClaimVolumeSource { claim_name: state_claim(target)?, read_only: None };
         let volume = Volume { name: DATA_VOLUME.into(), persistent_volume_claim: Some(claim), ..Volume::default() };
         pod.volumes.get_or_insert_default().push(volume);
-        let program = workload.spec["sidecar"]["containers"][0].as_str();
-        if let Some(program) = pod.containers.iter_mut().find(|one| program.is_none_or(|name| name == one.name)) {
+        if let Some(program) = pod.containers.iter_mut().find(|one| one.name == workload.main_container()) {
             let mount = VolumeMount { name: DATA_VOLUME.into(), ..VolumeMount::default() };
             program.volume_mounts.get_or_insert_default().push(mount);
         }
