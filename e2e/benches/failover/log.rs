@@ -1,12 +1,13 @@
 //! Measures what the log archive costs, what a flood of output does to signing, and how fast the archive is read.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
+use crds::v1alpha1::files::SIDECAR_DIR;
 use e2e::bench::chain::{cpu_s, rss_mb};
 use e2e::bench::{Baseline, Good, Measured, median};
 use e2e::cluster::daemon;
@@ -15,7 +16,7 @@ use e2e::image::EXAMPLE;
 use e2e::layout::Layout;
 use jiff::{SignedDuration, Timestamp};
 use serde_json::json;
-use sidecar_data::log::{Archive, Kind};
+use sidecar_data::log::{Archive, DIRECTORY, Kind};
 
 use crate::wallet::subnet::Subnet;
 use crate::world::mycelium;
@@ -120,7 +121,8 @@ fn fill(directory: &Path, hours: i64) -> Result<()> {
 
 fn seconds_to_read(subnet: &Subnet, hours: i64) -> Result<f64> {
     let plugin = |args: &[&str]| command::run(&mut mycelium(&subnet.world, subnet.name(), args)?);
-    fill(&PathBuf::from(format!("/proc/{}/root/var/lib/mycelium/log", sidecar_pid(subnet)?)), hours)?;
+    let volume = format!("/proc/{}/root{SIDECAR_DIR}", sidecar_pid(subnet)?);
+    fill(&Path::new(&volume).join(DIRECTORY), hours)?;
     plugin(&["restart", "validator"])?;
     let once = |_| {
         let begun = Instant::now();
