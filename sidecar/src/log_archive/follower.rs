@@ -21,8 +21,11 @@ use super::ArchiveConfig;
 
 /// The pauses between requests while the container is not running. The longest is shorter than the kubelet's delay
 /// before a second restart, so that no run is missed.
-const PAUSE_MIN: Duration = Duration::from_millis(250);
+const PAUSE_MIN: Duration = Duration::from_millis(200);
 const PAUSE_MAX: Duration = Duration::from_secs(4);
+/// How long the first run is awaited with the shortest pause. The first restart has no delay, so the log of a program
+/// that fails at its start exists for only about a second.
+const FIRST_RUN_WAIT: Duration = Duration::from_mins(30);
 /// How long to wait for a response, or for its next line. A broken connection looks like a quiet container.
 const SILENCE_MAX: Duration = Duration::from_mins(5);
 
@@ -110,6 +113,7 @@ impl<'a> Follower<'a> {
 
     async fn follow(&mut self) {
         let mut reported = String::new();
+        let started = Instant::now();
         loop {
             let result = self.copy(true).await;
             if let Err(error) = &result
@@ -118,6 +122,9 @@ impl<'a> Follower<'a> {
             {
                 warn!(%error, "the log archive is behind");
                 reported = error.to_string();
+            }
+            if result.as_ref().is_err_and(Error::is_without_run) && started.elapsed() < FIRST_RUN_WAIT {
+                self.pause = PAUSE_MIN;
             }
             sleep(if matches!(result, Err(Error::Flood)) { FLOOD_PAUSE } else { self.pause }).await;
             self.pause = PAUSE_MAX.min(2 * self.pause);
@@ -179,9 +186,9 @@ impl<'a> Follower<'a> {
         }
         let mut resume = cursor.resume();
         let mut has_lines = false;
+        let mut has_previous_run = true;
         match self.request(cursor, LogParams { previous: true, ..LogParams::default() }).await {
-            // There is no previous run.
-            Err(error @ Error::Request(_)) if error.is_expected() => {}
+            Err(error) if error.is_without_run() => has_previous_run = false,
             // The current run's log must not wait for an older one that may stay unreadable.
             Err(Error::Request(kube::Error::Api(_))) => missing = GAP,
             response => {
@@ -203,7 +210,8 @@ impl<'a> Follower<'a> {
         if has_restarted {
             archive.push(next, Kind::Note, RESTART.as_bytes());
         }
-        if self.is_skipping || (!has_restarted && cursor.time.is_some()) {
+        if self.is_skipping || (!has_restarted && (cursor.time.is_some() || has_previous_run)) {
+            self.begin_pod(archive, next);
             archive.push(next, Kind::Note, missing.as_bytes());
         }
         Ok(())
@@ -281,10 +289,12 @@ impl Response {
 impl Error {
     /// Returns whether the container is only quiet, or has not started yet.
     fn is_expected(&self) -> bool {
-        match self {
-            Self::Request(kube::Error::Api(status)) => status.code == 400,
-            other => matches!(other, Self::Silent(_)),
-        }
+        self.is_without_run() || matches!(self, Self::Silent(_))
+    }
+
+    /// Returns whether the container has never had the requested run.
+    fn is_without_run(&self) -> bool {
+        matches!(self, Self::Request(kube::Error::Api(status)) if status.code == 400)
     }
 }
 

@@ -138,6 +138,39 @@ async fn pods_restarts_and_gaps_are_marked() {
     assert_eq!(world.archived(), expected);
 }
 
+#[tokio::test(start_paused = true)]
+async fn first_run_is_archived_although_the_second_replaces_it_at_once() {
+    let world = World::new();
+    let config = world.config("a");
+    let mut follower = world.follower(&config);
+    let crash_twice = async {
+        sleep(Duration::from_secs(20)).await;
+        for _ in 0..2 {
+            world.kubelet.lock().runs = vec![Vec::new()];
+            world.print(1, "");
+            sleep(Duration::from_millis(500)).await;
+        }
+        sleep(PAUSE_MAX).await;
+    };
+    tokio::select! {
+        () = follower.follow() => {}
+        () = crash_twice => {}
+    }
+    assert_eq!(world.archived(), ["pod a", "1", RESTART, "2"]);
+}
+
+#[tokio::test]
+async fn first_run_that_the_kubelet_has_deleted_is_a_gap() {
+    let world = World::new();
+    let config = world.config("a");
+    world.start_run();
+    world.print(1, "");
+    // Between two restarts, the kubelet serves the last run as the previous one too.
+    world.kubelet.lock().runs.extend_from_within(..);
+    world.follower(&config).copy(true).await.unwrap();
+    assert_eq!(world.archived(), ["pod a", GAP, "1"]);
+}
+
 #[tokio::test]
 async fn crash_loop_has_no_gaps_although_the_kubelet_keeps_only_the_last_run() {
     let world = World::new();
