@@ -402,3 +402,33 @@ def test_validators_that_the_last_release_held_wait_for_their_commands(earlier: 
     cluster("kubectl", "delete", "validator", "first")
     cluster("kubectl", "apply", "--filename=-", text=manifest)
     until_started("first", 2)
+
+
+@pytest.mark.usefixtures("_empty_cluster")
+def test_lone_validator_has_its_store_after_a_failed_trial_of_the_new_sidecar(earlier: Path) -> None:
+    earlier_tag = install(earlier, earlier / "target")
+    pause = "while os.path.exists('/scores/idle'): time.sleep(1)"
+    program = VALIDATOR.replace("with contextlib", f"{pause}\n    with contextlib")
+    main = {"name": "main", "image": "localhost/mycelium/example:dev", "args": ["-c", program]}
+    template = {"spec": {"containers": [main], "terminationGracePeriodSeconds": 1}}
+    spec = {"hotkeySecretRef": {"name": "hotkey"}, "state": {"path": "/scores"}, "template": template}
+    apply("Validator", "first", {**spec, "watchdog": {"retries": False}})
+    until("the first weights", lambda: status().get("watchdog", {}).get("proof") == "Weights")
+    store = "from mycelium.store import Store; store = Store();"
+    in_program(f"{store} store.put('shared/a', 'kept'); open('/scores/idle', 'w')")
+
+    def runs(tag: str, state_version: int) -> bool:
+        command = ["exec", "validator-first", "--container=sidecar", "--", "mycelium-sidecar", "status", "-o", "json"]
+        group = json.loads(cluster("kubectl", *command))["group"] or {}
+        has_image = tag in pod("first")["status"]["initContainerStatuses"][0]["image"]
+        return has_image and (group.get("role"), group.get("state_version")) == ("leader", state_version)
+
+    tag = install(ROOT, BUILT.parent)
+    until("the new sidecar", lambda: runs(tag, 2))
+    until("the rollback", lambda: runs(earlier_tag, 2))
+    assert in_program(f"{store} print(store.get('shared/a'))") == "b'kept'"
+
+    in_program("import os; os.remove('/scores/idle')")
+    mycelium(BUILT, "retry", "first")
+    until("the new version of the state", lambda: runs(tag, 3))
+    assert in_program(f"{store} print(store.get('shared/a'))") == "b'kept'"

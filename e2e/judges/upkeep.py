@@ -142,10 +142,21 @@ def rights(lab: Lab, miner: str, foreign: str) -> None:
     lab.expect("own validators cannot forge answers", call(lab.own, "put", answer, "0"), DENIED, 1)
     lab.expect("can-i has the rule", lab.can_i(HOTKEYS[1], "delete", answer), "own validators may delete all keys")
     lab.expect("they compact", call(lab.own, "compaction", "2"), "compacted revision 2")
-    lab.expect_equal("and delete all keys", read(lab.own, "del", "", "--prefix")["deleted"], 4)
+    lab.expect("but leave other validators' keys", call(lab.own, "del", "", "--prefix"), DENIED, 1)
+    lab.expect("an administrator deletes all keys", delete_all(lab), "Deleted 4 keys")
     lab.expect("a prefix that matches other UIDs has no effect", call(miner, "put", "open/40", "1"), DENIED, 1)
     log = (node_folder(lab.own) / "log").read_text()
     lab.expect_equal("and the log has the fix", "add `/` after {uid}" in log, expected=True)
+
+
+def administrator(lab: Lab) -> list[str]:
+    """The flags with which the sidecar's commands act as an administrator."""
+    return [f"--endpoint={lab.own}", f"--data-dir={node_folder(lab.own)}/data"]
+
+
+def delete_all(lab: Lab) -> subprocess.CompletedProcess[str]:
+    """Deletes all keys as an administrator."""
+    return send([str(SIDECAR), "store", "delete", "", "--prefix", "--yes", *administrator(lab)])
 
 
 def history(lab: Lab, miner: str) -> None:
@@ -162,7 +173,7 @@ def history(lab: Lab, miner: str) -> None:
 
 
 def shares(lab: Lab, miner: str, foreign: str) -> None:
-    """Miners and foreign validators share half of the size, which all members take from the log."""
+    """Quotas that cannot all be reserved share half of the size, which all members take from the log."""
     for url, prefix in ((miner, f"miners/{MINER}/"), (foreign, f"validators/{FOREIGN}/")):
         for number in range(2):
             lab.expect("within the share", put(url, f"{prefix}{number}", "x" * MIB), "SUCCESS")
@@ -187,7 +198,10 @@ def restore(lab: Lab) -> None:
     background(lab.stack, words, events)
     until("first event", lambda: "later" in events.read_text())
 
-    command = [str(SIDECAR), "snapshot", "restore", f"--endpoint={lab.own}"]
+    command = [str(SIDECAR), "snapshot", "restore"]
+    of_subnet = [*command, f"--endpoint={lab.own}", f"--data-dir={lab.folder}", "--replace", str(backup)]
+    lab.expect("the subnet's code cannot replace the keys", send(of_subnet), "only an administrator", 1)
+    command += administrator(lab)
     lab.expect("keys need a flag", send([*command, str(backup)]), "pass `--replace`", 1)
     lab.expect("a file that is cut off", send([*command, "--replace", str(cut)]), "incomplete", 1)
     piped = ["sh", "-c", 'cat "$0" | "$@"', str(cut), *command, "--replace", "-"]
@@ -198,9 +212,11 @@ def restore(lab: Lab) -> None:
     lab.expect_equal("all members have the backup", [count(url, "") for url in lab.running], [saved] * 3)
     until("end of the watch", lambda: "compacted" in events.read_text())
     lab.expect("a resumed watch ends", call(other, "watch", "shared/a", f"--rev={last + 1}"), "compacted", 5)
-    deleted = read(lab.own, "del", "", "--prefix")["header"]["revision"]
+    delete_all(lab)
+    deleted = read(lab.own, "get", "shared/a")["header"]["revision"]
     lab.expect("a store without keys is empty", send([*command, str(backup)]), "restored revision")
-    revision = read(lab.own, "del", "", "--prefix")["header"]["revision"]
+    delete_all(lab)
+    revision = read(lab.own, "get", "shared/a")["header"]["revision"]
     lab.expect_equal("revisions never repeat", last < deleted < revision, expected=True)
     lab.expect("a lease without keys stays", call(lab.own, "lease", "list"), lease)
 

@@ -104,6 +104,7 @@ pub(crate) fn status_body() -> StatusBody {
             synced: true,
             error: None,
             genesis_hash: None,
+            local: false,
             spec_version: None,
             block: Some(100),
             age_s: Some(0),

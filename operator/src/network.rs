@@ -2,7 +2,6 @@
 //! the sidecars' `network.json` file and the disruption budgets.
 
 mod budget;
-mod deny_rules;
 mod encryption;
 mod endpoints;
 mod file;

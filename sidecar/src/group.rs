@@ -33,7 +33,7 @@ use sidecar_consensus::{
     ConsensusConfig, ConsensusError, ConsensusManager, PeerReply, PeerRequest, PeerTransport, TransportError, Writer,
 };
 use sidecar_etcd::{Clients, Member as StoreMember, Settings as StoreSettings};
-use sidecar_util::config::{GroupConfig, Member, NetworkConfig, NodeSettings};
+use sidecar_util::config::{GroupConfig, Member, NetworkConfig, NodeSettings, SidecarTrial};
 use sidecar_util::http::GroupStatus;
 use sidecar_util::{Hotkey, MemberId, Sign, SignError};
 use tokio::net::TcpListener;
@@ -121,6 +121,8 @@ pub(crate) struct GroupParts {
     pub(crate) key: Arc<dyn Sign>,
     pub(crate) replica: u8,
     pub(crate) settings: watch::Receiver<Arc<NodeSettings>>,
+    pub(crate) trial: watch::Receiver<Arc<SidecarTrial>>,
+    pub(crate) administrator_token: Option<String>,
     /// The sidecar's data directory. The group uses its own subdirectory.
     pub(crate) data_dir: PathBuf,
     /// Accepts connections of the other members.
@@ -172,6 +174,8 @@ async fn run_with_retries(
             key: &parts.key,
             replica: parts.replica,
             settings: &parts.settings,
+            trial: &parts.trial,
+            administrator_token: parts.administrator_token.as_ref(),
             data_dir: &parts.data_dir,
             listener: &listener,
             store_socket: &parts.store_socket,
@@ -193,6 +197,8 @@ struct Run<'a> {
     key: &'a Arc<dyn Sign>,
     replica: u8,
     settings: &'a watch::Receiver<Arc<NodeSettings>>,
+    trial: &'a watch::Receiver<Arc<SidecarTrial>>,
+    administrator_token: Option<&'a String>,
     data_dir: &'a Path,
     listener: &'a std::net::TcpListener,
     store_socket: &'a StoreSocket,
@@ -231,6 +237,7 @@ impl Run<'_> {
             replica: me.replica,
             netuid: networks.borrow().netuid,
             reserve_bytes: RESERVE_BYTES,
+            trial: self.trial.clone(),
         };
         let consensus = ConsensusManager::start(config, peers.clone(), followed.clone()).await?;
         let writer = consensus.writer(self.key.clone());
@@ -289,7 +296,7 @@ impl Run<'_> {
         };
         loop {
             until_remote(false).await;
-            let open = match Store::open(self.store_socket, self.key, consensus, writer).await {
+            let open = match Store::open(self, consensus, writer).await {
                 Ok(open) => store.insert(open),
                 Err(error) => return error,
             };
@@ -324,7 +331,13 @@ fn cause(ended: Result<anyhow::Result<()>, tokio::task::JoinError>) -> anyhow::E
 }
 
 fn settings(key: &Arc<dyn Sign>, client_urls: Vec<String>, clients: Clients) -> StoreSettings {
-    StoreSettings { name: key.hotkey().to_string(), client_urls, quota_bytes: STORE_BYTES, clients }
+    StoreSettings {
+        name: key.hotkey().to_string(),
+        client_urls,
+        quota_bytes: STORE_BYTES,
+        clients,
+        administrator_token: None,
+    }
 }
 
 /// The server that provides the group's store on the pod's Unix socket.
@@ -335,15 +348,11 @@ struct Store {
 }
 
 impl Store {
-    async fn open(
-        socket: &StoreSocket,
-        key: &Arc<dyn Sign>,
-        consensus: &ConsensusManager,
-        writer: &Writer,
-    ) -> anyhow::Result<Self> {
-        let (socket, incoming) = socket.bind().await?;
+    async fn open(run: &Run<'_>, consensus: &ConsensusManager, writer: &Writer) -> anyhow::Result<Self> {
+        let (socket, incoming) = run.store_socket.bind().await?;
         let clients = Clients::Hotkey(writer.clone());
-        let settings = settings(key, vec![format!("unix://{}", socket.path().display())], clients);
+        let mut settings = settings(run.key, vec![format!("unix://{}", socket.path().display())], clients);
+        settings.administrator_token = run.administrator_token.cloned();
         let member = Arc::new(StoreMember::of_group(settings, consensus.clone()));
         let serving = tokio::spawn(sidecar_etcd::serve(incoming, member.clone()));
         Ok(Self { _socket: socket, member, serving })

@@ -10,7 +10,7 @@ use futures::future::BoxFuture;
 use sidecar_metagraph::{ChainConfig, Querier, SubxtConnect};
 use sidecar_signer::keys::Keys;
 use sidecar_signer::{LeaseLocation, Policy, Signer, SignerParts};
-use sidecar_util::config::{AxonCorrection, NetworkConfig, NodeSettings};
+use sidecar_util::config::{AxonCorrection, NetworkConfig, NodeSettings, SidecarTrial};
 use sidecar_util::http::NodeKind;
 use sidecar_util::{Hotkey, NetUid, Sign};
 use tokio::net::{TcpListener, UnixListener};
@@ -18,6 +18,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio_stream::wrappers::{TcpListenerStream, UnixListenerStream};
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
 use tracing::{error, info, warn};
 
 use crate::app::{App, Disk};
@@ -34,7 +35,7 @@ use crate::net::socket::{bind_socket, listen};
 use crate::network_file::{NetworkFile, NetworkSource, parse_network};
 use crate::signals::stop_token;
 use crate::standby;
-use crate::store::{remote, snapshots};
+use crate::store::{administrator, remote, snapshots};
 use crate::subnet::Subnet;
 use crate::subnet_file::SubnetFile;
 use crate::wallet::Wallet;
@@ -293,7 +294,24 @@ async fn run_group(
     let Config { data_dir, store_tls_dir, replica, .. } = config;
     let (networks, chosen) = (subnet.network.clone(), NetworkConfig::remote_store_of_validators);
     let remote = remote::run(networks, chosen, key.clone(), store_socket.clone(), stop.clone());
-    let parts = GroupParts { key, replica, settings, data_dir, listener, store_socket, store_tls_dir, member };
+    let path = config.settings.map(|path| path.with_extension(SidecarTrial::EXTENSION));
+    let (trial, trial_watch) = open_optional(path.as_ref(), parse_settings).await?;
+    let _trial_watch = trial_watch.map(|file| AbortOnDropHandle::new(tokio::spawn(file.run())));
+    let administrator_token = administrator::ensure_token(&data_dir)
+        .inspect_err(|error| warn!(%error, "cannot save the administrator's token for the store"))
+        .ok();
+    let parts = GroupParts {
+        key,
+        replica,
+        settings,
+        trial: trial.content,
+        administrator_token,
+        data_dir,
+        listener,
+        store_socket,
+        store_tls_dir,
+        member,
+    };
     let remote = async {
         remote.await;
         Ok(())

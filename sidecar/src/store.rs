@@ -1,8 +1,9 @@
 //! Stores and store tasks outside of the group.
 //!
-//! [`standalone`] is a store in memory, [`remote`] forwards to the store of a group, and [`snapshots`] writes scheduled
-//! backups.
+//! [`standalone`] is a store in memory, [`remote`] forwards to the store of a group, [`snapshots`] writes scheduled
+//! backups, and [`administrator`] tells an administrator from the subnet's code.
 
+pub(crate) mod administrator;
 pub(crate) mod remote;
 pub(crate) mod snapshots;
 pub(crate) mod standalone;

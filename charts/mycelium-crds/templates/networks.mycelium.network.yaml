@@ -630,10 +630,10 @@ spec:
                           type: array
                         to:
                           description: |-
-                            Role (`validator`, `miner` or `observer`) or SS58 hotkey address to grant access to. Higher roles inherit the
-                            permissions: validators rank above miners, and miners above observers (all other callers). `validator` includes
-                            other owners' validators.
-                          pattern: ^(owner|validator|miner|observer|[1-9A-HJ-NP-Za-km-z]{47,48})$
+                            Role (`validator`, `miner` or `observer`), `own-validators` or SS58 hotkey address to grant access to. Higher
+                            roles inherit the permissions: validators rank above miners, and miners above observers (all other callers).
+                            `validator` includes every hotkey with a permit, while `own-validators` means only this Network's Validators.
+                          pattern: ^(own-validators|owner|validator|miner|observer|[1-9A-HJ-NP-Za-km-z]{47,48})$
                           type: string
                         write:
                           description: Up to 32 key prefixes that the caller can read and write.
@@ -650,7 +650,7 @@ spec:
                     type: array
                   deny:
                     description: |-
-                      Up to 64 rules that deny read and write access to keys. Deny rules take precedence over all permissions.
+                      Up to 64 rules that deny read and write access to keys. Deny rules take precedence over bindings.
                       Default: none.
                     items:
                       description: Denies a role or hotkey access to key prefixes.
@@ -667,7 +667,8 @@ spec:
                         to:
                           description: |-
                             Role (`owner`, `validator`, `miner` or `observer`) or SS58 hotkey address to deny access to. The rule also
-                            applies to all lower roles.
+                            applies to all lower roles. A rule for `miner` also applies to other owners' validators, except on the prefixes
+                            of a binding that names their hotkey.
                           pattern: ^(owner|validator|miner|observer|[1-9A-HJ-NP-Za-km-z]{47,48})$
                           type: string
                       required:

@@ -67,8 +67,8 @@ pub const IN_USE: &str = "InUse";
 pub const LEADER_ELECTED: &str = "LeaderElected";
 /// Every owner's validators have joined the group. Present only if `group.external` or `group.join` is set.
 pub const MEMBERS_JOINED: &str = "MembersJoined";
-/// Miners cannot bypass a `store.deny` rule by acquiring stake. Present only on Networks with deny rules.
-pub const DENY_RULES_EFFECTIVE: &str = "DenyRulesEffective";
+/// The store is large enough to reserve the quota of every miner. Present only when false.
+pub const QUOTAS_RESERVED: &str = "QuotasReserved";
 /// `spec.suspend` is true.
 pub const SUSPENDED: &str = "Suspended";
 /// A backup, restore or migration keeps the validator or miner from running. The message names each hold, and the
@@ -77,8 +77,8 @@ pub const HELD: &str = "Held";
 
 /// Reasons, grouped by the condition that uses them first.
 pub mod reason {
-    /// A miner could access keys that are denied to miners by obtaining a validator permit and the minimum stake.
-    pub const ESCAPABLE_BY_STAKE: &str = "EscapableByStake";
+    /// The quotas of the subnet's miners add up to more than half of `store.sizeMiB`.
+    pub const STORE_TOO_SMALL: &str = "StoreTooSmall";
     /// The condition is in its normal state.
     pub const AS_EXPECTED: &str = "AsExpected";
     /// The operator has not evaluated the condition yet, or does not have the data it needs.

@@ -287,7 +287,7 @@ pub struct StoreSpec {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 64))]
     pub bindings: Vec<BindingSpec>,
-    /// Up to 64 rules that deny read and write access to keys. Deny rules take precedence over all permissions.
+    /// Up to 64 rules that deny read and write access to keys. Deny rules take precedence over bindings.
     /// Default: none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 64))]
@@ -383,10 +383,10 @@ impl SnapshotSpec {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct BindingSpec {
-    /// Role (`validator`, `miner` or `observer`) or SS58 hotkey address to grant access to. Higher roles inherit the
-    /// permissions: validators rank above miners, and miners above observers (all other callers). `validator` includes
-    /// other owners' validators.
-    #[schemars(regex(pattern = r"^(owner|validator|miner|observer|[1-9A-HJ-NP-Za-km-z]{47,48})$"))]
+    /// Role (`validator`, `miner` or `observer`), `own-validators` or SS58 hotkey address to grant access to. Higher
+    /// roles inherit the permissions: validators rank above miners, and miners above observers (all other callers).
+    /// `validator` includes every hotkey with a permit, while `own-validators` means only this Network's Validators.
+    #[schemars(regex(pattern = r"^(own-validators|owner|validator|miner|observer|[1-9A-HJ-NP-Za-km-z]{47,48})$"))]
     pub to: String,
     /// Up to 32 key prefixes that the caller can read.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -423,7 +423,8 @@ pub struct LimitSpec {
 #[serde(rename_all = "camelCase")]
 pub struct DenialSpec {
     /// Role (`owner`, `validator`, `miner` or `observer`) or SS58 hotkey address to deny access to. The rule also
-    /// applies to all lower roles.
+    /// applies to all lower roles. A rule for `miner` also applies to other owners' validators, except on the prefixes
+    /// of a binding that names their hotkey.
     #[schemars(regex(pattern = r"^(owner|validator|miner|observer|[1-9A-HJ-NP-Za-km-z]{47,48})$"))]
     pub to: String,
     /// Up to 32 key prefixes to deny access to.

@@ -52,16 +52,6 @@ fn tutorial_ends_with_revealed_weights() -> Result<()> {
         let deadline = if example.output.is_empty() { Duration::ZERO } else { PATIENCE };
         wait_until(deadline, "the output on the page", || shell.check(&example))?;
     }
-
-    // The author then tries to hide some keys from the miners.
-    for (keys, is_effective) in [("shared/answers/", "False"), ("answers/", "True")] {
-        let patch = serde_json::json!({"spec": {"store": {"deny": [{"to": "miner", "keys": [keys]}]}}});
-        world.run(&["patch", "network", "cubes", "--type=merge", "--patch", &patch.to_string()])?;
-        wait_until(PATIENCE, "the verdict on the deny rule", || {
-            world.expect_condition("network", "cubes", "DenyRulesEffective", is_effective)?;
-            world.expect_condition("network", "cubes", "Ready", "True")
-        })?;
-    }
     Ok(())
 }
 

@@ -17,7 +17,7 @@ use crate::model::images::{self, Images};
 use crate::model::revision::{Revision, SharedRevision};
 use crate::model::{feed, labels};
 use crate::resources::pod::program_containers;
-use crate::resources::{files, raw_sockets, source};
+use crate::resources::{files, raw_sockets, sidecar, source};
 
 /// Maximum number of finished revisions in the history. The same limit applies separately to revisions that the user
 /// has undone. Only the newest release is tried, so older failures rarely matter.
@@ -140,6 +140,27 @@ impl Working {
     /// Returns whether `live` has the same revision and image digests as this working pod.
     pub(crate) fn is_of(&self, live: &Pod) -> bool {
         self.revision() == Revision::of(live) && !images::have_moved(&self.images, live)
+    }
+
+    /// Returns the newest version of the group's state that the pod's sidecar is known to read. Every supported sidecar
+    /// reads version 2.
+    pub(super) fn state_version(&self) -> u16 {
+        self.pod.annotations().get(labels::STATE_VERSION).and_then(|version| version.parse().ok()).unwrap_or(2)
+    }
+
+    pub(super) fn record_state_version(&mut self, version: u16) {
+        if version > self.state_version() {
+            Arc::make_mut(&mut self.pod).annotations_mut().insert(labels::STATE_VERSION.into(), version.to_string());
+        }
+    }
+
+    /// Gives the recorded pod the sidecar of `live`, which has read this version of the group's state. A rollback then
+    /// changes everything except the sidecar.
+    pub(super) fn keep_sidecar_of(&mut self, live: &Pod, state_version: u16) {
+        let (image, pod) = (Revision::of(live).shared.sidecar, Arc::make_mut(&mut self.pod));
+        sidecar::replace_image(pod, &image);
+        pod.annotations_mut().insert(labels::SIDECAR_IMAGE.into(), image);
+        self.record_state_version(state_version);
     }
 
     fn container(&self, name: &str) -> Option<&Container> {

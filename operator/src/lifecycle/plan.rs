@@ -26,6 +26,8 @@ pub(crate) struct Transition {
 
 /// Something that changes the history, other than the pod working or failing. It is handled before the pod's result.
 pub(super) enum Event {
+    /// The group's state has this version, which the last working pod's sidecar has never read.
+    NewerState(u16),
     /// The entries with these numbers no longer apply to the spec.
     Superseded(Vec<u32>),
     /// The user wants to undo the running pod's last change, which is of the given kind.
@@ -55,6 +57,9 @@ pub(super) fn transition(
     let mut next = Next { facts, target, assessment, history: history.clone(), event: None };
 
     match (event, facts.pod, assessment.phase, &assessment.finding) {
+        (Some(Event::NewerState(version)), Some(pod), ..) => {
+            next.history.working.iter_mut().for_each(|working| working.keep_sidecar_of(pod, version));
+        }
         (Some(Event::Superseded(numbers)), ..) => next.entries(&numbers).for_each(close),
         (Some(Event::Retry(numbers)), ..) => next.lift(&numbers),
         (Some(Event::CannotStart(cause)), ..) => next.pause_target(cause),
@@ -115,6 +120,12 @@ pub(super) fn transition(
 
 /// Returns the most urgent event, if there is one.
 fn event(facts: &Facts<'_>, history: &History, target: &Target, assessment: &Assessment) -> Option<Event> {
+    // A group waits for the trials of its members, but not for a validator that was stopped during the upgrade.
+    if let Some(group) = facts.live().and(facts.sidecar.body()).and_then(|body| body.group.as_ref())
+        && history.working.as_ref().is_some_and(|working| working.state_version() < group.state_version)
+    {
+        return Some(Event::NewerState(group.state_version));
+    }
     if !target.superseded.is_empty() {
         return Some(Event::Superseded(target.superseded.clone()));
     }
@@ -138,8 +149,9 @@ impl Next<'_> {
     fn prove(&mut self, pod: &Pod, proof: Proof) {
         let Some(source) = self.target.source_of(pod) else { return };
         let number = self.record(pod, self.target.change_of(&self.history, pod), Outcome::Proven).number;
-        let working =
+        let mut working =
             Working { number, pod: source.clone().into(), images: images::of(pod), proof, ..Working::default() };
+        working.record_state_version(self.history.working.as_ref().map_or(0, Working::state_version));
         self.history.previous = self.history.working.take();
         self.history.working = Some(working);
         self.start_pauses();
@@ -282,8 +294,10 @@ impl Next<'_> {
         if let Some(working) = &self.history.working
             && working.is_of(pod)
         {
-            let undone = working.number;
+            let (undone, state_version) = (working.number, working.state_version());
             self.history.working = self.history.previous.take();
+            // The group may have raised the version of its state as soon as this pod's trial had ended.
+            self.history.working.iter_mut().for_each(|earlier| earlier.keep_sidecar_of(pod, state_version));
             self.set_outcomes(&[undone], Outcome::Final);
         }
         self.record(pod, change, Outcome::Final).cause = Some(UNDONE.into());
@@ -382,7 +396,9 @@ impl Next<'_> {
             && defaults(source) == defaults(pod)
             && defaults(source) != defaults(&working.pod)
         {
+            let state_version = working.state_version();
             working.pod = source.clone().into();
+            working.record_state_version(state_version);
         }
         // An entry for a tag that had moved to another image no longer applies once the tag resolves to the working
         // image again. If that entry has failed, only a pod that was created since can show this.

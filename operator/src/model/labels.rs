@@ -61,6 +61,8 @@ pub(crate) const EMPTY_ENVIRONMENT: &str = "mycelium.network/empty-environment";
 pub(crate) const CHECKPOINTS_SOURCE: &str = "mycelium.network/checkpoints-source";
 /// Pod annotation: the version of the operator's defaults that the pod was built with.
 pub(crate) const POD_DEFAULTS: &str = "mycelium.network/pod-defaults";
+/// Annotation of a working pod in the history: the newest version of the group's state that its sidecar has read.
+pub(crate) const STATE_VERSION: &str = "mycelium.network/state-version";
 /// Pod annotation: the port on which the pod receives requests from peers.
 pub(crate) const AXON_PORT: &str = "mycelium.network/axon-port";
 /// Annotation: name of the signing Lease that the pod may hold.

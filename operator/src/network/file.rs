@@ -17,6 +17,10 @@ use crate::model::genesis::{confirmed_registration, genesis};
 /// Builds the content of the network file.
 pub(super) fn file(network: &Network, group: Option<&NetworkGroupStatus>) -> NetworkConfig {
     let spec = &network.spec;
+    let mut store = store_access(&spec.store);
+    // Sidecars before 0.4.0 cannot start with a file that contains the name `own-validators`.
+    let members = group.iter().flat_map(|group| &group.members).filter_map(|member| member.hotkey.parse().ok());
+    store.bindings = store.bindings_for(&members.collect());
     NetworkConfig {
         network: network.name_any(),
         endpoints: spec.chain.endpoints.iter().map(|url| url.as_str().into()).collect(),
@@ -33,7 +37,7 @@ pub(super) fn file(network: &Network, group: Option<&NetworkGroupStatus>) -> Net
             .map(|tier| Tier { name: tier.name.clone(), minimum_stake: tier.minimum_stake.0, weight: tier.weight })
             .collect(),
         group: group.and_then(|group| group_config(network, group)),
-        store: store_access(&spec.store),
+        store,
         remote_store: spec.store.remote.as_ref().map(remote_store),
         snapshots: spec
             .store
@@ -65,10 +69,10 @@ fn remote_store(spec: &RemoteStoreSpec) -> RemoteStore {
 }
 
 /// Converts the store's access rules, skipping rules with an invalid hotkey. [`store_problem`] reports those.
-pub(super) fn store_access(spec: &StoreSpec) -> StoreAccess {
+fn store_access(spec: &StoreSpec) -> StoreAccess {
     let prefixes = |prefixes: &[String]| prefixes.iter().filter_map(|prefix| prefix.parse().ok()).collect();
     let binding = |BindingSpec { to, read, write }: &BindingSpec| {
-        Some(Binding { to: grantee(to).ok()?, read: prefixes(read), write: prefixes(write) })
+        Some(Binding { to: grantee_of_binding(to).ok()?, read: prefixes(read), write: prefixes(write) })
     };
     let limit = |LimitSpec { to, keys, kibibytes, requests_per_second }: &LimitSpec| {
         let (keys, kibibytes) = (keys.map(u64::from), kibibytes.map(u64::from));
@@ -93,15 +97,20 @@ pub(super) fn store_problem(spec: &StoreSpec) -> Option<ValueError> {
     let remote = spec.remote.iter().flat_map(|remote| &remote.validators).map(|validator| {
         validator.hotkey.parse::<Hotkey>().map(drop).map_err(|error| error.of_field("remote.validators.hotkey"))
     });
-    let (bindings, denials) = (spec.bindings.iter().map(|rule| &rule.to), spec.deny.iter().map(|rule| &rule.to));
-    let grantees = bindings.chain(denials).chain(spec.limits.iter().map(|rule| &rule.to));
-    let hotkey = owners.chain(remote).chain(grantees.map(|to| grantee(to).map(drop))).find_map(Result::err);
+    let bindings = spec.bindings.iter().map(|rule| grantee_of_binding(&rule.to));
+    let others = spec.deny.iter().map(|rule| &rule.to).chain(spec.limits.iter().map(|rule| &rule.to));
+    let grantees = bindings.chain(others.map(|to| grantee(to)));
+    let hotkey = owners.chain(remote).chain(grantees.map(|grantee| grantee.map(drop))).find_map(Result::err);
     hotkey.or_else(|| store_access(spec).ignored_prefix())
 }
 
 fn grantee(text: &str) -> Result<Grantee, ValueError> {
     let grantee: Grantee = text.parse()?;
     grantee.check_hotkey().map(|()| grantee)
+}
+
+fn grantee_of_binding(text: &str) -> Result<Grantee, ValueError> {
+    if text.parse() == Ok(Grantee::OwnValidators) { Ok(Grantee::OwnValidators) } else { grantee(text) }
 }
 
 fn group_config(network: &Network, group: &NetworkGroupStatus) -> Option<GroupConfig> {
@@ -153,6 +162,16 @@ mod tests {
             network.spec.store = serde_json::from_value(json!({"sizeMiB": size})).unwrap();
             assert_eq!(json!(file(&network, None))["store"]["size_mib"], written);
         }
+    }
+
+    #[test]
+    fn own_validators_are_named_by_their_hotkeys() {
+        let mut network = network();
+        network.spec.store = serde_json::from_value(json!({"bindings": [{"to": "own-validators"}]})).unwrap();
+        assert_eq!(store_problem(&network.spec.store), None);
+        let group = NetworkGroupStatus { members: [1, 1, 2].map(crate::fixtures::member).into(), ..<_>::default() };
+        let named: Vec<_> = file(&network, Some(&group)).store.bindings.iter().map(|one| one.to.to_string()).collect();
+        assert_eq!(named, [1, 2].map(|number| hotkey(number).to_string()));
     }
 
     #[test]

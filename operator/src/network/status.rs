@@ -3,10 +3,10 @@
 use crds::v1alpha1::{Network, NetworkChainStatus, NetworkGroupStatus, NetworkStatus, conditions as c};
 use jiff::Timestamp;
 use kube::ResourceExt as _;
+use sidecar_util::access::SIZES_MIB;
 
 use super::budget::endpoint_sufficient;
-use super::deny_rules::deny_rules_effective;
-use super::file::{store_access, store_problem};
+use super::file::store_problem;
 use super::group::{NO_LEADER, problem};
 use super::observe::ObservedNetwork;
 use super::owners::members_joined;
@@ -48,8 +48,9 @@ pub(super) fn network_status(
     if let Some(joined) = joined {
         verdicts.push((c::MEMBERS_JOINED, joined));
     }
-    if let Some(effective) = deny_rules_effective(&store_access(&network.spec.store)) {
-        verdicts.push((c::DENY_RULES_EFFECTIVE, effective));
+    let newest = group.as_ref().and_then(|group| observed.group.newest(&group.cluster_id));
+    if let Some(needed) = newest.and_then(|report| report.size_mib_needed) {
+        verdicts.push((c::QUOTAS_RESERVED, store_too_small(needed)));
     }
     NetworkStatus {
         observed_generation: generation,
@@ -59,6 +60,18 @@ pub(super) fn network_status(
         miners: observed.miners,
         group,
     }
+}
+
+fn store_too_small(needed_mib: u64) -> Verdict {
+    // Rounding up leaves room for a few more UIDs, and for the validators of other owners.
+    let size = (needed_mib + 1).next_multiple_of(64);
+    let fix = if size <= u64::from(*SIZES_MIB.end()) {
+        format!("set store.sizeMiB to {size}")
+    } else {
+        "lower store.limits".to_owned()
+    };
+    let message = format!("the miners' quotas need a store of {needed_mib} MiB. If miners write to the store, {fix}");
+    Verdict::no(c::reason::STORE_TOO_SMALL, message)
 }
 
 fn chain_synced(chain: &ChainState) -> Verdict {
@@ -139,6 +152,12 @@ mod tests {
 
     use super::*;
     use crate::fixtures::metagraph;
+
+    #[test]
+    fn store_that_is_too_small_gets_a_size_that_the_network_accepts() {
+        assert!(store_too_small(213).message.ends_with("set store.sizeMiB to 256"));
+        assert!(store_too_small(1024).message.ends_with("lower store.limits"));
+    }
 
     #[test]
     fn status_does_not_contain_the_api_key_of_the_endpoint() {

@@ -8,7 +8,7 @@ use crds::v1alpha1::{MessageForm, SignedCall, SignerPolicy, SignerRate};
 use k8s_openapi::api::core::v1::ConfigMap;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
-use sidecar_util::config::{AxonCorrection, NodeSettings};
+use sidecar_util::config::{AxonCorrection, NodeSettings, SidecarTrial};
 
 use super::owned_meta;
 use crate::model::workload::{POLICY_FILE, Workload, WorkloadKey};
@@ -17,6 +17,8 @@ use crate::model::workload::{POLICY_FILE, Workload, WorkloadKey};
 pub(crate) const SETTINGS_FILE: &str = "settings.json";
 /// Name of the file with the [`AxonCorrection`], which the sidecar looks for next to the settings file.
 const CORRECTION_FILE: &str = "settings.axon.json";
+/// Name of the file with the [`SidecarTrial`], in the same place.
+const TRIAL_FILE: &str = "settings.trial.json";
 
 /// The settings that do not come from the spec. [`NodeSettings`] describes them.
 #[derive(Debug, Clone, Copy, Default)]
@@ -24,6 +26,7 @@ pub(crate) struct ObservedSettings {
     pub(crate) axon: Option<SocketAddr>,
     pub(crate) restart: Option<bool>,
     pub(crate) correction: AxonCorrection,
+    pub(crate) trial: SidecarTrial,
 }
 
 /// Returns the name of the ConfigMap with a workload's settings. A pod mounts it even if it does not exist yet.
@@ -55,17 +58,19 @@ pub(crate) fn version(workload: &Workload, observed: ObservedSettings) -> Option
 
 fn data(
     workload: &Workload,
-    ObservedSettings { axon, restart, correction }: ObservedSettings,
+    ObservedSettings { axon, restart, correction, trial }: ObservedSettings,
 ) -> BTreeMap<String, String> {
     let signer = &workload.spec.signer;
     let settings = NodeSettings { accept_foreign_before: signer.accept_foreign_before, axon, restart };
     let settings = (settings != NodeSettings::default()).then(|| (SETTINGS_FILE, json!(settings)));
     let policy = signer.policy.as_ref().map(|policy| (POLICY_FILE, policy_file(policy)));
     let correction = (correction != AxonCorrection::default()).then(|| (CORRECTION_FILE, json!(correction)));
+    let trial = trial.may_roll_back.then(|| (TRIAL_FILE, json!(trial)));
     settings
         .into_iter()
         .chain(policy)
         .chain(correction)
+        .chain(trial)
         .map(|(file, content)| (file.to_owned(), format!("{content:#}")))
         .collect()
 }

@@ -7,7 +7,7 @@ use crds::v1alpha1::{DelegateGrant, HotkeyScheme, Network, RequestScheme};
 use k8s_openapi::api::core::v1::{
     Capabilities, ConfigMapProjection, ConfigMapVolumeSource, Container, ContainerPort, DownwardAPIProjection,
     DownwardAPIVolumeFile, EmptyDirVolumeSource, EnvVar, HTTPGetAction, KeyToPath, ObjectFieldSelector,
-    PersistentVolumeClaimVolumeSource, Probe, ProjectedVolumeSource, ResourceRequirements, SeccompProfile,
+    PersistentVolumeClaimVolumeSource, Pod, Probe, ProjectedVolumeSource, ResourceRequirements, SeccompProfile,
     SecretProjection, SecretVolumeSource, SecurityContext, ServiceAccountTokenProjection, Volume, VolumeMount,
     VolumeProjection,
 };
@@ -19,6 +19,7 @@ use super::pod::{DefaultImage, PodContext};
 use super::ports::{SidecarPorts, chain_port};
 use super::variables::field_variable;
 use super::{config_map, settings, wallet};
+use crate::model::revision::Revision;
 use crate::model::workload::{
     AUTHORITIES_FILE, DELEGATE_FILE, File, HOTKEY_FILE, IDENTITY_FILE, Kind, PASSWORD_FILE, POLICY_FILE, Workload,
 };
@@ -65,6 +66,18 @@ pub(crate) const TOKEN_LIFETIME: Duration = Duration::from_secs(TOKEN_SECONDS.un
 pub(crate) fn sidecar_image(workload: &Workload, network: &Network, default_image: &DefaultImage) -> String {
     let own = workload.spec.sidecar.image.as_ref();
     own.or(network.spec.sidecar.image.as_ref()).unwrap_or(&default_image.name).clone()
+}
+
+/// Gives another image to each container that runs the pod's sidecar image. The pod's annotations stay as they are.
+pub(crate) fn replace_image(pod: &mut Pod, image: &str) {
+    let old = Revision::of(pod).shared.sidecar;
+    let Some(spec) = &mut pod.spec else { return };
+    // A standby also runs the sidecar image in place of the user's containers.
+    for container in spec.init_containers.iter_mut().flatten().chain(&mut spec.containers) {
+        if container.image.as_ref() == Some(&old) {
+            container.image = Some(image.into());
+        }
+    }
 }
 
 pub(crate) fn volumes(workload: &Workload, context: PodContext<'_>) -> Vec<Volume> {

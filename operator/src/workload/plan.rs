@@ -18,6 +18,7 @@ use sidecar_util::Hotkey;
 use crate::lifecycle::{self, Action, Facts, Report};
 use crate::model::workload::Workload;
 use crate::resources::pod::{DefaultImage, PodContext, config_version_of, pod};
+use crate::resources::sidecar::sidecar_image;
 use crate::rollout::decide::DisruptionReason;
 use crate::workload::blocked::{BlockedReason, blocked_reason, is_stopped};
 use crate::workload::observe::{Observed, Reservation, proves_hotkey};
@@ -107,7 +108,7 @@ fn plan_steps(workload: &Workload, observed: &Observed, default_image: &DefaultI
         hotkey_id: &lease.hotkey_id,
         claim: &observed.claim_name,
         config_version: observed.config_version.as_deref().or(running_config_version),
-        settings: objects::observed_settings(workload, observed),
+        settings: objects::observed_settings(workload, observed, &sidecar_image(workload, network, default_image)),
     };
     if let Some(hold) = observed.holds.get(HoldReason::ShellOpen)
         && blocked == Some(BlockedReason::Suspended)
@@ -128,7 +129,7 @@ fn plan_steps(workload: &Workload, observed: &Observed, default_image: &DefaultI
         return plan_only(reserve, &facts, observed);
     }
 
-    let steps = objects::of_spec(workload, observed, network, hotkey, &lease);
+    let steps = objects::of_spec(workload, observed, network, hotkey, &lease, context.settings);
 
     let asked = pod(workload, context);
     let repair = active::repair(workload, observed, &lease, now);

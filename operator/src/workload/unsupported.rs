@@ -5,13 +5,13 @@
 
 use crds::v1alpha1::conditions::reason;
 use crds::v1alpha1::support::{OLDEST, is_pod_too_old, is_version_too_old};
-use k8s_openapi::api::core::v1::Pod;
 
 use crate::model::conditions::Verdict;
 use crate::model::labels;
 use crate::model::revision::Revision;
 use crate::model::workload::Workload;
 use crate::resources::pod::DefaultImage;
+use crate::resources::sidecar;
 use crate::workload::observe::Observed;
 use crate::workload::step::Step;
 
@@ -62,18 +62,7 @@ pub(super) fn replace_sidecars(steps: &mut [Step], unsupported: &[String], defau
     for step in steps {
         let (Step::CreatePod(pod) | Step::Fallback(pod)) = step else { continue };
         if is_pod_too_old(pod) || unsupported.contains(&Revision::of(pod).shared.sidecar) {
-            set_image(pod, &default_image.name);
-        }
-    }
-}
-
-fn set_image(pod: &mut Pod, image: &str) {
-    let old = Revision::of(pod).shared.sidecar;
-    let Some(spec) = &mut pod.spec else { return };
-    // A standby also runs the sidecar image in place of the user's containers.
-    for container in spec.init_containers.iter_mut().flatten().chain(&mut spec.containers) {
-        if container.image.as_ref() == Some(&old) {
-            container.image = Some(image.into());
+            sidecar::replace_image(pod, &default_image.name);
         }
     }
 }

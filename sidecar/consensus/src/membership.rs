@@ -6,3 +6,4 @@ pub(crate) mod changes;
 pub(crate) mod leader;
 pub(crate) mod owners;
 pub(crate) mod restarts;
+mod upgrade;

@@ -93,6 +93,7 @@ impl ConsensusManager {
         let link = Arc::new(Link {
             me: config.id(),
             netuid: config.netuid,
+            trial: config.trial.clone(),
             disk: disk.clone(),
             snapshot_file: machine.snapshot_file(),
             directory: directory.clone(),

@@ -55,8 +55,13 @@ fn state() -> ReplicatedState {
 /// Each client gets a response, and the store works afterwards.
 fn requests(input: &[u8]) {
     let Some((call, message)) = input.split_first() else { return };
-    let settings =
-        Settings { name: "fuzz".into(), client_urls: Vec::new(), quota_bytes: 1024 * 1024, clients: Clients::Unknown };
+    let settings = Settings {
+        name: "fuzz".into(),
+        client_urls: Vec::new(),
+        quota_bytes: 1024 * 1024,
+        clients: Clients::Unknown,
+        administrator_token: None,
+    };
     let member = Arc::new(Member::new(settings));
     let mut services = Services::for_hotkey(member, hotkey(), CancellationToken::new());
     let mut send = |call: &str, message: &[u8]| {

@@ -154,7 +154,13 @@ impl Watch {
 }
 
 fn settings() -> Settings {
-    Settings { name: "test".into(), client_urls: vec![], quota_bytes: 64 * 1024 * 1024, clients: Clients::Unknown }
+    Settings {
+        name: "test".into(),
+        client_urls: vec![],
+        quota_bytes: 64 * 1024 * 1024,
+        clients: Clients::Unknown,
+        administrator_token: None,
+    }
 }
 
 fn all() -> WatchCreateRequest {
@@ -453,12 +459,12 @@ async fn snapshot_is_restored_with_its_history_or_over_other_keys() {
     let incoming = UnixListenerStream::new(tokio::net::UnixListener::bind(&socket).unwrap());
     tokio::spawn(serve(incoming, new.member.clone()));
     let address = format!("unix://{}", socket.display());
-    let damaged = restore(&address, false, Cursor::new(file[1..].to_vec())).await.unwrap_err();
+    let damaged = restore(&address, false, None, Cursor::new(file[1..].to_vec())).await.unwrap_err();
     assert!(damaged.code() == Code::InvalidArgument && damaged.message().contains("damaged"), "{damaged}");
     let mut newer = file.clone();
     assert_eq!(&newer[5..11], b"MYCK\0\x01");
     newer[10] = 2;
-    let refused = restore(&address, false, Cursor::new(newer)).await.unwrap_err();
+    let refused = restore(&address, false, None, Cursor::new(newer)).await.unwrap_err();
     assert_eq!(
         refused.message(),
         "the snapshot has format 2, and this version reads formats up to 1: upgrade the sidecar"
@@ -466,7 +472,7 @@ async fn snapshot_is_restored_with_its_history_or_over_other_keys() {
     // A client of the lost store has connected again, and has seen more than the backup contains.
     let mut early = new.watch().await;
     early.create(60).await;
-    let restored = restore(&address, false, Cursor::new(file.clone())).await.unwrap();
+    let restored = restore(&address, false, None, Cursor::new(file.clone())).await.unwrap();
     assert_eq!(early.next().await.compact_revision, restored);
     let (mut late, mut complete) = (new.watch().await, new.watch().await);
     late.create(53).await;
@@ -479,12 +485,12 @@ async fn snapshot_is_restored_with_its_history_or_over_other_keys() {
 
     let mut watch = new.watch().await;
     watch.create(0).await;
-    let refused = restore(&address, false, Cursor::new(file.clone())).await.unwrap_err();
+    let refused = restore(&address, false, None, Cursor::new(file.clone())).await.unwrap_err();
     assert!(refused.message().contains("pass `--replace`"), "{refused}");
-    let cut = restore(&address, true, Cursor::new(file[..200_000].to_vec())).await.unwrap_err();
+    let cut = restore(&address, true, None, Cursor::new(file[..200_000].to_vec())).await.unwrap_err();
     assert!(cut.message().contains("incomplete"), "{cut}");
     assert_eq!(new.get("k").await.unwrap().unwrap(), b"next");
-    let revision = restore(&address, true, Cursor::new(file)).await.unwrap();
+    let revision = restore(&address, true, None, Cursor::new(file)).await.unwrap();
     assert_eq!(watch.next().await.compact_revision, revision);
     assert_eq!(new.get("k").await.unwrap().unwrap(), [49; 10_000]);
     assert_eq!(new.put("k", "next").await.unwrap(), revision + 1);

@@ -195,7 +195,8 @@ impl Gauges {
         let help = "Total time spent flushing the Raft log to disk";
         let time = flushes.map(|(_, time)| time.as_secs_f64());
         counter(encoder, "store_flush", help, Some(&Unit::Seconds), time)?;
-        let sizes = group.map(|group| group.replica().read(|keys| (keys.count(), keys.data_bytes())));
+        let sizes =
+            group.map(|group| group.replica().read_state(|state| (state.keyspace().count(), state.used_bytes())));
         gauge(encoder, "store_keys", "Keys in the store", sizes.map(|(keys, _)| keys))?;
         let help = "Size of the current keys, values and leases in the store";
         gauge(encoder, "store_size_bytes", help, sizes.map(|(_, bytes)| bytes))?;

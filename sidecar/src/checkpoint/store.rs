@@ -275,7 +275,7 @@ impl CheckpointStore<'_> {
         let field = self.member.replica().read_state(|state| {
             let limits = state.access().map_or_default(|table| table.limits(caller));
             let usage = state.keyspace().usage(caller);
-            if state.keyspace().data_bytes().saturating_add(bytes) >= state.size_bytes() {
+            if state.used_bytes().saturating_add(bytes) >= state.size_bytes() {
                 Some("`spec.store.sizeMiB` of the Network")
             } else if limits.bytes.is_some_and(|max| usage.bytes.saturating_add(bytes) > max) {
                 Some("`kibibytes` for this hotkey in `spec.store.limits` of the Network")

@@ -7,6 +7,7 @@ use clap::{Args, Subcommand};
 use sidecar_store::backup;
 
 use super::client::{open, show};
+use super::store::{AdministratorArgs, refused};
 use crate::args::DEFAULTS;
 
 /// Commands of `snapshot`.
@@ -28,7 +29,7 @@ pub(crate) struct StoreArgs {
 
 impl StoreArgs {
     fn explain(&self, status: &tonic::Status) -> anyhow::Error {
-        anyhow::anyhow!("{}: {}", self.endpoint, status.message())
+        refused(status).context(self.endpoint.clone())
     }
 }
 
@@ -42,6 +43,8 @@ pub(crate) struct RestoreArgs {
     /// Replace the existing keys. Without this flag, the store must be empty
     #[arg(long)]
     replace: bool,
+    #[command(flatten)]
+    administrator: AdministratorArgs,
 }
 
 pub(super) async fn run(command: SnapshotCommand) -> anyhow::Result<()> {
@@ -55,7 +58,8 @@ pub(super) async fn run(command: SnapshotCommand) -> anyhow::Result<()> {
 
 async fn restore(args: &RestoreArgs) -> anyhow::Result<()> {
     check_file(&args.file)?;
-    let restored = sidecar_etcd::restore(&args.store.endpoint, args.replace, open(&args.file)?).await;
+    let token = args.administrator.token_for(&args.store.endpoint);
+    let restored = sidecar_etcd::restore(&args.store.endpoint, args.replace, token.as_deref(), open(&args.file)?).await;
     let revision = restored.map_err(|status| args.store.explain(&status))?;
     show(&format!("restored revision {revision}\n"))
 }

@@ -53,7 +53,8 @@ pub(crate) enum StoreCommand {
     List(keys::ListArgs),
     /// Delete a key, or all keys with a prefix
     ///
-    /// The sidecar's hotkey needs permission to delete the keys. A Network's own validators can delete any key.
+    /// The sidecar's hotkey needs permission to delete the keys. In the sidecar's container of one of a Network's own
+    /// validators, this command can delete any key.
     #[command(after_help = "Examples:
   # Delete all jobs, after a confirmation
   mycelium-sidecar store delete shared/jobs/ --prefix")]
@@ -94,6 +95,31 @@ pub(super) fn run(args: &StoreArgs) -> anyhow::Result<()> {
             let _telemetry = telemetry::start(args.log_format, &args.log, None)?;
             runtime::server()?.block_on(standalone::run(&args.listen, args.access_file.as_deref(), args.quota_mib))
         }
+    }
+}
+
+/// The option of the commands that can remove other validators' data.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct AdministratorArgs {
+    /// The sidecar's data directory. Only a user who can read it may remove other validators' keys
+    #[arg(long, env = "MYCELIUM_DATA_DIR", default_value = DEFAULTS.data_dir)]
+    data_dir: PathBuf,
+}
+
+impl AdministratorArgs {
+    /// Returns the administrator's token, unless `endpoint` cannot be the store of a sidecar.
+    pub(crate) fn token_for(&self, endpoint: &str) -> Option<String> {
+        crate::store::administrator::read_token(&self.data_dir).filter(|_| endpoint.starts_with("unix://"))
+    }
+}
+
+/// Converts the store's gRPC error into a message. If access was denied, adds the reason from the metadata, which names
+/// the rule.
+pub(crate) fn refused(status: &tonic::Status) -> anyhow::Error {
+    let message = status.message().trim_start_matches("etcdserver: ");
+    match status.metadata().get("reason").and_then(|reason| reason.to_str().ok()) {
+        Some(reason) => anyhow::anyhow!("{message}: {reason}"),
+        None => anyhow::anyhow!("{message}"),
     }
 }
 

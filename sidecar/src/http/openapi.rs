@@ -30,6 +30,7 @@ use super::{
         consensus::ranking,
         store::access,
         store::author,
+        store::authors,
         nodes::list,
         nodes::one,
         watch::watch,

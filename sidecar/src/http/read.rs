@@ -42,6 +42,7 @@ pub(crate) fn status(call: Call) -> Result<Status, Problem> {
         synced: view.is_synced(),
         error: view.problem.as_ref().map(|problem| format!("{}: {problem}", problem.reason())),
         genesis_hash: view.genesis_hash,
+        local: view.genesis_hash.is_some_and(|hash| network.is_local(&hash)),
         spec_version: view.spec_version,
         block: held.map(|metagraph| metagraph.block),
         age_s: view.age().map(|age| age.as_secs()),

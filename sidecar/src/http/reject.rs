@@ -183,7 +183,7 @@ impl Problem {
             Self::UnknownKey(key) => format!("the store has no key `{key}`"),
             Self::KeyDenied(reason) => format!("{reason}: `mycelium-sidecar can-i` shows the fix"),
             Self::NoGroup => {
-                "this sidecar is not part of a group: query a validator, or see `group` in /v1/status for \
+                "this sidecar is not part of a working group: query a validator, or see `group` in /v1/status for \
                 the reason"
                     .to_owned()
             }

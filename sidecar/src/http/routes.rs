@@ -80,6 +80,7 @@ fn router() -> Router {
         json(path!("v1" / "consensus").and(get("/v1/consensus", Owner)).then(consensus::ranking)),
         json(path!("v1" / "store" / "access").and(get("/v1/store/access", Owner)).and(query()).map(store::access)),
         json(path!("v1" / "store" / "author").and(get("/v1/store/author", Owner)).and(query()).map(store::author)),
+        json(path!("v1" / "store" / "authors").and(get("/v1/store/authors", Owner)).and(query()).then(store::authors)),
         raw(path!("v1" / "nodes").and(get("/v1/nodes", Anonymous)).and(query()).map(nodes::list)),
         raw(path!("v1" / "nodes" / NodeSegment).and(get("/v1/nodes/{id}", Anonymous)).map(nodes::one)),
         raw(path!("v1" / "watch").and(get("/v1/watch", Anonymous)).map(watch::watch)),

@@ -4,7 +4,7 @@ use sidecar_store::ReplicatedState;
 use sidecar_store::access::{Access, Use, next};
 use sidecar_store::keyspace::{KeyRange, Usage};
 use sidecar_util::access::Decision;
-use sidecar_util::proof::AuthorBody;
+use sidecar_util::proof::{AuthorBody, AuthorsBody};
 use sidecar_util::{Hotkey, ValueError};
 
 use super::parameters::{Query, parse};
@@ -45,12 +45,7 @@ pub(crate) fn access(call: Call, mut query: Query) -> Result<Decision, Problem> 
     let caller = hotkey.unwrap_or(app.subnet.hotkey).to_string();
     let explain = |state: &ReplicatedState| {
         let Usage { keys, bytes } = state.keyspace().usage(&caller);
-        Some(Decision {
-            keys,
-            bytes,
-            usage_known: true,
-            ..state.access()?.explain(&caller, state.right_for(action), &range)
-        })
+        Some(Decision { keys, bytes, usage_known: true, ..state.decision(&caller, action, &range)? })
     };
     let agreed = app.group.borrow().running().and_then(|group| group.replica().read_state(explain));
     if let Some(decision) = agreed {
@@ -90,4 +85,40 @@ pub(crate) fn author(call: Call, mut query: Query) -> Result<AuthorBody, Problem
         state.judge(&caller, &uses).map_err(|refused| Problem::KeyDenied(state.explain(&caller, refused)))?;
         state.keyspace().author(key.as_bytes()).ok_or(Problem::UnknownKey(key.clone()))
     })
+}
+
+/// List the keys with a prefix, and who has written their current values
+///
+/// The sidecar verifies the proof of each value. The hotkey of this sidecar needs permission to read the prefix. A page
+/// has several thousand keys, and shows every change that was acknowledged before its request.
+#[utoipa::path(
+    get,
+    path = "/v1/store/authors",
+    tag = "subnet",
+    params(
+        ("prefix" = inline(Option<String>), Query, description = "What the keys start with. Default: all keys"),
+        ("start" = inline(Option<String>), Query, description = "`next` of the previous page", pattern = "^([0-9a-f]{2})*$"),
+    ),
+    responses(
+        (status = 200, description = "One page of keys", body = AuthorsBody),
+        (status = 400, description = "`urn:mycelium:invalid-parameter`: a parameter is invalid"),
+        (status = 403, description = "`urn:mycelium:key-denied`: the hotkey must not read the prefix"),
+        (status = 503, description = "`urn:mycelium:no-group`: this sidecar has no current copy of its pod's store"),
+    )
+)]
+pub(crate) async fn authors(call: Call, mut query: Query) -> Result<AuthorsBody, Problem> {
+    let range = KeyRange::prefix(query.one("prefix", |prefix| Ok(prefix.to_owned())).unwrap_or_default());
+    let start = query.one("start", |start| hex::decode(start).map_err(|_| "is not the `next` of a page".to_owned()));
+    query.finish()?;
+    let subnet = &call.app.subnet;
+    // The pod's store is then not the one that this sidecar replicates.
+    let is_remote = subnet.network.borrow().remote_store_of_validators().is_some();
+    let group = call.app.group.borrow().running().filter(|_| !is_remote).cloned().ok_or(Problem::NoGroup)?;
+    group.confirm_read().await.map_err(|_| Problem::NoGroup)?;
+    let page = group.replica().read_state(|state| {
+        let (caller, uses) = (subnet.hotkey.to_string(), [Use::Keys { access: Access::Read, range: range.clone() }]);
+        state.judge(&caller, &uses).map_err(|refused| Problem::KeyDenied(state.explain(&caller, refused)))?;
+        Ok::<_, Problem>(state.keyspace().authors(&range, &start.unwrap_or_default()))
+    })?;
+    tokio::task::spawn_blocking(|| page.verify()).await.map_err(|error| Problem::Internal(error.to_string()))
 }

@@ -337,7 +337,7 @@ async fn rights_in_the_store_follow_from_the_metagraph_while_there_is_no_group()
     for invalid in ["action=write", "action=read&key=", "key=a", "action=remove&key=a", "action=read&key=a&hotkey=5"] {
         assert_eq!(access(invalid).await.0, 400, "{invalid}");
     }
-    for path in ["/v1/consensus", "/v1/store/author?key=a"] {
+    for path in ["/v1/consensus", "/v1/store/author?key=a", "/v1/store/authors"] {
         let (status, kind, _) = bench.problem(path).await;
         assert_eq!((status, kind.as_str()), (503, "urn:mycelium:no-group"), "{path}");
         assert_eq!(bench.get(path).await.0, 403, "the hotkey must be proven");

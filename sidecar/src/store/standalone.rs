@@ -54,6 +54,7 @@ fn read_users(path: &Path) -> anyhow::Result<Users> {
 /// Creates the in-memory store, and stops it when `stop` is cancelled.
 fn start(quota_mib: u64, address: &StoreAddress, clients: Clients, stop: CancellationToken) -> Arc<Member> {
     let member = Arc::new(Member::new(Settings {
+        administrator_token: None,
         name: "store".to_owned(),
         client_urls: vec![address.to_string()],
         quota_bytes: quota_mib.saturating_mul(1024 * 1024),

@@ -1,5 +1,5 @@
 //! Access control: who may read and change which keys. Access is denied unless a rule allows it, and a denial overrides
-//! all bindings.
+//! the bindings.
 //!
 //! [`AccessTable`] contains each caller's role and all rules. In a group, the leader derives the table from the chain
 //! with [`next`] and writes it to the log, so all replicas judge a command by the same block. [`AccessTable::judge`]
@@ -9,7 +9,8 @@
 //! caller that drops to a lower role therefore never gains a permission.
 //!
 //! Anyone can buy enough stake for the `validator` role, so only the Network's own validators have permissions on other
-//! callers' keys. Each of these validators has its own binding.
+//! callers' keys. Each of these validators has its own binding. For the same reason, a denial to miners applies to all
+//! other validators, except on the prefixes of a binding that names their hotkey.
 //!
 //! A request needs permission for every key that it names, so a range that contains a denied key is denied as a whole.
 
@@ -22,8 +23,8 @@ use sidecar_util::access::{
 };
 use sidecar_util::{Hotkey, Tao, Uid};
 
-use crate::ReplicatedState;
 use crate::keyspace::{Command, Compare, KeyRange, Operation, Transaction};
+use crate::{ReplicatedState, VERSION};
 
 /// Maximum number of blocks by which an observation can lag behind the access table. A larger gap means that the chain
 /// has restarted from genesis.
@@ -37,6 +38,9 @@ pub enum Access {
     Write,
     /// Write permission includes permission to delete.
     Delete,
+    /// Like [`Self::Delete`], but the Network's own validators may also touch other validators' data. That is for an
+    /// administrator, and for requests that cover all keys without removing a current value.
+    Administer,
 }
 
 impl Access {
@@ -44,7 +48,7 @@ impl Access {
         match self {
             Self::Read => "read",
             Self::Write => "write",
-            Self::Delete => "delete",
+            Self::Delete | Self::Administer => "delete",
         }
     }
 }
@@ -109,8 +113,17 @@ pub struct ObservedNeuron {
     pub validator_permit: bool,
 }
 
-/// Key prefixes that all trusted validators may write. The Python client `etcd3` stores its locks under `/locks/`.
-const COMMON: [&str; 2] = ["shared/", "/locks/"];
+/// Key prefixes that all trusted validators may write.
+const COMMON: [&str; 3] = ["shared/", LOCKS, INBOXES];
+
+/// Prefix of locks and elections. The Python client `etcd3` stores its locks here too.
+pub(crate) const LOCKS: &str = "/locks/";
+
+/// Prefix of all inboxes. Each hotkey can read only its own.
+pub(crate) const INBOXES: &str = "inbox/";
+
+/// Key prefixes under which each validator keeps data that the others' code must not destroy.
+const OF_VALIDATORS: [&str; 2] = ["validators/", "checkpoints/"];
 
 /// Prefix under which a validator's sidecar stores its checkpoint. It is outside `validators/`, because validator code
 /// lists that prefix and expects only its own values.
@@ -126,7 +139,7 @@ fn of_roles() -> [Binding; 3] {
     [
         binding(Grantee::Role(StoreRole::Owner), &[], &[""]),
         binding(Grantee::Role(StoreRole::Validator), &[], &["validators/{hotkey}/"]),
-        binding(Grantee::Role(StoreRole::Miner), &["shared/"], &["miners/{hotkey}/"]),
+        binding(Grantee::Role(StoreRole::Miner), &["shared/", "inbox/{hotkey}/"], &["miners/{hotkey}/"]),
     ]
 }
 
@@ -177,7 +190,7 @@ pub fn next(previous: Option<&AccessTable>, observation: &Observation) -> Option
     let own = own.map(|name| binding(Grantee::Caller(name), &[""], &COMMON));
     let checkpoints = binding(Grantee::Role(StoreRole::Validator), &[], &[CHECKPOINTS]);
     let built_in = own.chain(of_roles()).chain([checkpoints]);
-    let bindings = built_in.chain(access.bindings.iter().map(without_invalid_prefixes)).collect();
+    let bindings = built_in.chain(access.bindings_for(members).iter().map(without_invalid_prefixes)).collect();
     let limits = access.limits.iter().cloned().chain(built_in_limits()).collect();
     let deny = access.deny.clone();
     let table = AccessTable {
@@ -225,6 +238,8 @@ pub enum Refusal<'a> {
     /// A deny rule revokes the permission.
     #[expect(missing_docs, reason = "the names are clear")]
     Denied { to: &'a Grantee, prefix: &'a KeyPrefix },
+    /// The keys may belong to another validator, so only an administrator may delete them.
+    OfOtherValidator,
     /// No rule grants the permission.
     NoRule,
 }
@@ -254,15 +269,28 @@ struct Subject<'a> {
     name: &'a str,
     uid: Option<u16>,
     role: StoreRole,
+    /// The version of the state by whose rules the caller is judged.
+    version: u16,
 }
 
 impl Subject<'_> {
+    /// Returns the permission that a kind of access requires.
+    fn needs(&self, access: Access) -> Access {
+        match (self.version, access) {
+            (1, Access::Delete | Access::Administer) => Access::Write,
+            (2, Access::Delete) => Access::Administer,
+            _ => access,
+        }
+    }
+
     /// Returns whether a rule for the grantee `to` applies to this caller. If the grantee is a role, `includes` is
     /// called with the caller's role and the rule's role.
     fn is(&self, to: &Grantee, includes: fn(&StoreRole, &StoreRole) -> bool) -> bool {
         match to {
             Grantee::Role(role) => includes(&self.role, role),
             Grantee::Caller(name) => self.name == name,
+            // A table names these validators one by one.
+            Grantee::OwnValidators => false,
         }
     }
 
@@ -284,7 +312,7 @@ impl Subject<'_> {
 }
 
 impl AccessTable {
-    /// Decides whether a caller may access all keys of a range.
+    /// Decides whether a caller may access all keys of a range, by the rules of the newest version of the state.
     ///
     /// # Errors
     /// The reason for the refusal.
@@ -295,35 +323,69 @@ impl AccessTable {
     fn subject<'a>(&self, name: &'a str) -> Subject<'a> {
         let standing = self.callers.get(name);
         let role = standing.map_or(StoreRole::Observer, |standing| standing.role);
-        Subject { name, uid: standing.and_then(|standing| standing.uid).map(|uid| uid.0), role }
+        Subject { name, uid: standing.and_then(|standing| standing.uid).map(|uid| uid.0), role, version: VERSION }
     }
 
     fn decide(&self, subject: Subject<'_>, access: Access, range: &KeyRange) -> Result<Permit<'_>, Refusal<'_>> {
-        for Denial { to, keys } in self.deny.iter().filter(|denial| subject.is(&denial.to, StoreRole::le)) {
-            if let Some(prefix) = keys.iter().find(|prefix| subject.denied(prefix).overlaps(range)) {
-                return Err(Refusal::Denied { to, prefix });
-            }
-        }
+        let access = subject.needs(access);
+        self.check_denials(subject, access, range)?;
         let allows = |prefix: &&KeyPrefix| subject.allowed(prefix).is_some_and(|allowed| allowed.covers(range));
+        let mut refusal = Refusal::NoRule;
         let bindings = self.bindings.iter().enumerate().filter(|(_, binding)| subject.has(binding));
         for (index, Binding { to, read, write }) in bindings {
             let is_own = index < self.own().count();
             if let Some(prefix) = write.iter().find(allows) {
                 return Ok(Permit { to, access: Access::Write, prefix, is_own });
             }
-            let is_enough = access == Access::Read || (access == Access::Delete && is_own);
-            if let Some(prefix) = read.iter().filter(|_| is_enough).find(allows) {
+            let is_enough = access == Access::Read || (is_own && access != Access::Write);
+            let Some(prefix) = read.iter().filter(|_| is_enough).find(allows) else { continue };
+            if access == Access::Delete && OF_VALIDATORS.iter().any(|keys| KeyRange::prefix(*keys).overlaps(range)) {
+                refusal = Refusal::OfOtherValidator;
+            } else {
                 return Ok(Permit { to, access, prefix, is_own });
             }
         }
-        Err(Refusal::NoRule)
+        Err(refusal)
+    }
+
+    fn check_denials(&self, subject: Subject<'_>, access: Access, range: &KeyRange) -> Result<(), Refusal<'_>> {
+        // The owner of a standalone store has chosen all validators.
+        let has_only_stake = || {
+            subject.version >= 3
+                && subject.role == StoreRole::Validator
+                && self.block > 0
+                && !self.is_trusted(subject.name)
+        };
+        for Denial { to, keys } in &self.deny {
+            let is_meant = subject.is(to, StoreRole::le);
+            let counts_as_miner = *to == Grantee::Role(StoreRole::Miner) && has_only_stake();
+            if !is_meant && !counts_as_miner {
+                continue;
+            }
+            for prefix in keys {
+                let denied = subject.denied(prefix);
+                let is_lifted = || [range, &denied].iter().any(|keys| self.is_granted_by_name(subject, access, keys));
+                if denied.overlaps(range) && (is_meant || !is_lifted()) {
+                    return Err(Refusal::Denied { to, prefix });
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns whether a binding that names the caller's hotkey grants this access.
+    fn is_granted_by_name(&self, subject: Subject<'_>, access: Access, range: &KeyRange) -> bool {
+        let named = self.bindings.iter().filter(|binding| subject.is(&binding.to, |_, _| false));
+        let mut prefixes = named
+            .flat_map(|Binding { read, write, .. }| write.iter().chain(read.iter().filter(|_| access == Access::Read)));
+        prefixes.any(|prefix| subject.allowed(prefix).is_some_and(|allowed| allowed.covers(range)))
     }
 
     /// Returns the names of the Network's own validators that have the minimum stake.
     fn own(&self) -> impl Iterator<Item = &str> {
         self.bindings.iter().map_while(|binding| match &binding.to {
             Grantee::Caller(name) => Some(name.as_str()),
-            Grantee::Role(_) => None,
+            Grantee::Role(_) | Grantee::OwnValidators => None,
         })
     }
 
@@ -363,7 +425,11 @@ impl AccessTable {
 
     /// Limits of a caller.
     pub fn limits(&self, caller: &str) -> StoreLimits {
-        let role = self.role(caller);
+        self.limits_as(caller, self.role(caller))
+    }
+
+    /// Returns the limits that a caller would have with this role.
+    pub(crate) fn limits_as(&self, caller: &str, role: StoreRole) -> StoreLimits {
         let of_caller = self.limits.iter().filter(|rule| matches!(&rule.to, Grantee::Caller(name) if name == caller));
         let of_role = self.limits.iter().filter(|rule| rule.to == Grantee::Role(role));
         let rules = of_caller.chain(of_role);
@@ -408,18 +474,35 @@ impl AccessTable {
 
     /// Describes a decision of [`Self::judge`].
     pub fn explain(&self, caller: &str, access: Access, range: &KeyRange) -> Decision {
-        let subject = self.subject(caller);
+        self.describe(self.subject(caller), access, range)
+    }
+
+    fn describe(&self, subject: Subject<'_>, access: Access, range: &KeyRange) -> Decision {
+        let caller = subject.name;
         let decision = self.decide(subject, access, range);
+        let access = subject.needs(access);
         let place = if self.block == 0 { "" } else { "store." };
         let (rule, fix) = match decision {
             Ok(Permit { access, prefix, is_own: true, .. }) => {
-                let keys = if *prefix == KeyPrefix::default() { "all keys".to_owned() } else { format!("`{prefix}`") };
+                let keys = match access {
+                    _ if *prefix != KeyPrefix::default() => format!("`{prefix}`"),
+                    Access::Delete => "all keys except those of other validators".to_owned(),
+                    _ => "all keys".to_owned(),
+                };
                 (format!("the Network's own validators may {} {keys}", access.name()), None)
             }
             Ok(Permit { to, access, prefix, .. }) => (format!("`{to}` may {} `{prefix}`", access.name()), None),
             Err(Refusal::Denied { to, prefix }) => {
                 (format!("`{prefix}` is denied to `{to}`"), Some(format!("remove `{prefix}` from `{place}deny`")))
             }
+            Err(Refusal::OfOtherValidator) => (
+                "only an administrator, who can read the sidecar's --data-dir, may delete another validator's keys under \
+                 `validators/` or `checkpoints/`"
+                    .to_owned(),
+                Some(
+                    "use a longer prefix, or run `mycelium-sidecar store delete` with the sidecar's --data-dir".into(),
+                ),
+            ),
             Err(Refusal::NoRule) => {
                 let key = String::from_utf8_lossy(range.first_key());
                 let field = if access == Access::Read { "read" } else { "write" };
@@ -497,7 +580,7 @@ impl Command {
     pub fn uses(&self) -> Vec<Use> {
         match self {
             Self::Execute(transaction) => transaction.uses(),
-            Self::Compact { .. } => vec![Use::Keys { access: Access::Delete, range: KeyRange::prefix([]) }],
+            Self::Compact { .. } => vec![Use::Keys { access: Access::Administer, range: KeyRange::prefix([]) }],
             Self::GrantLease { .. } => vec![Use::NewLease],
             Self::RevokeLease { id } => vec![Use::Lease(*id)],
         }
@@ -538,10 +621,14 @@ impl ReplicatedState {
         self.access.as_ref()
     }
 
-    /// Returns the permission that a kind of access requires. In version 1 of the state, deleting requires write
-    /// permission.
-    pub fn right_for(&self, access: Access) -> Access {
-        if access == Access::Delete && self.version() < 2 { Access::Write } else { access }
+    fn subject<'a>(&self, table: &AccessTable, caller: &'a str) -> Subject<'a> {
+        Subject { version: self.version(), ..table.subject(caller) }
+    }
+
+    /// Describes whether a caller may access a range. Returns `None` until the group has stored its first table.
+    pub fn decision(&self, caller: &str, access: Access, range: &KeyRange) -> Option<Decision> {
+        let table = self.access.as_ref()?;
+        Some(table.describe(self.subject(table, caller), access, range))
     }
 
     /// Checks that a caller has permission for all of `uses`. The group checks each command with this function when it
@@ -551,10 +638,10 @@ impl ReplicatedState {
     /// Returns the first action that the caller is not permitted to take.
     pub fn judge<'a>(&self, caller: &str, uses: &'a [Use]) -> Result<(), &'a Use> {
         let may = |access, range: &KeyRange| {
-            self.access.as_ref().is_some_and(|table| table.judge(caller, access, range).is_ok())
+            self.access.as_ref().is_some_and(|table| table.decide(self.subject(table, caller), access, range).is_ok())
         };
         let refused = uses.iter().find(|needed| match needed {
-            Use::Keys { access, range } => !may(self.right_for(*access), range),
+            Use::Keys { access, range } => !may(*access, range),
             Use::NewLease => !self.access.as_ref().is_some_and(|table| table.has_writes(caller)),
             // Otherwise, a caller could attach a key to another caller's lease, or revoke that lease.
             Use::Lease(id) => self
@@ -570,7 +657,7 @@ impl ReplicatedState {
         let Some(table) = &self.access else { return "the group has not read the chain yet".to_owned() };
         match refused {
             Use::Keys { access, range } => {
-                let Decision { standing, rule, .. } = table.explain(caller, self.right_for(*access), range);
+                let Decision { standing, rule, .. } = table.describe(self.subject(table, caller), *access, range);
                 format!("{rule} ({standing})")
             }
             Use::NewLease => format!("no rule lets `{}` write a key", table.subject(caller).role),

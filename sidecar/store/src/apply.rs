@@ -23,6 +23,10 @@ impl ReplicatedState {
         let result = match command {
             Command::ReplaceWeights(table) => self.replace_weights(table),
             Command::RecordMember(record) => self.record_member(record),
+            // An administrator's deletion has no signature, like a restore.
+            Command::Keys(command) if self.version() >= 3 && command.only_deletes() => {
+                return Reply::Keys(Budget::default().execute(self, None, command));
+            }
             // Clients of a group sign their changes.
             Command::Keys(keyspace::Command::Execute(_)) | Command::Request { .. } if !self.accepts_unsigned() => {
                 return Reply::Keys(Err(KeyspaceError::PermissionDenied));
@@ -74,6 +78,7 @@ impl ReplicatedState {
                 self.v2.get_or_insert_default();
                 Ok(())
             }
+            Command::UpgradeTo3 => self.upgrade_to_3(),
             Command::RecordReplica { member, node_id } => self.record_replica(member, node_id),
             Command::ReplaceCharter(charter) => self.replace_charter(charter),
             Command::QueueRestart { node_id, is_wanted } => self.version_2().map(|state| {
@@ -82,6 +87,14 @@ impl ReplicatedState {
             }),
         };
         result.map_or_else(Reply::Refused, |()| Reply::Done)
+    }
+
+    fn upgrade_to_3(&mut self) -> Result<(), ApplyError> {
+        self.version_2()?;
+        self.is_v3 = true;
+        // The table now means something else, so open watches must be judged again.
+        self.access = self.access.as_deref().cloned().map(Arc::new);
+        Ok(())
     }
 
     /// Rejects a command that adds data while the store is full, or while any member's volume is almost full.

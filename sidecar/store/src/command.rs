@@ -30,7 +30,7 @@ pub enum Command {
     ReplaceWeights(WeightTable),
     /// Binds a hotkey to the Raft node on its current disk, and retires the previous node id of the hotkey forever.
     RecordMember(MemberRecord),
-    /// Changes keys or leases for the group itself, for example when a lease has expired.
+    /// Changes keys or leases for the group itself, for example when a lease has expired, or for an administrator.
     Keys(keyspace::Command),
     /// Raises or clears the alarm of a member whose volume is almost full. The store refuses new data while there is an
     /// alarm.
@@ -78,6 +78,9 @@ pub enum Command {
     Maintain(Maintenance),
     /// Adds the next block of [`crate::backup`] to a store that is in use. All keys change with the last block.
     RestorePart(RestorePart),
+    /// Raises the state from version 2 to 3. The leader proposes this when all members know that version, and none of
+    /// them may return to an earlier release.
+    UpgradeTo3,
 }
 
 impl Command {
@@ -134,6 +137,7 @@ impl fmt::Display for Command {
             Self::ReplaceAccess(table) => write!(f, "replace roles by those of block {}", table.block),
             Self::RecordElection(election) => write!(f, "record the election of term {}", election.term),
             Self::Upgrade => f.write_str("upgrade to version 2"),
+            Self::UpgradeTo3 => f.write_str("upgrade to version 3"),
             Self::RecordReplica { member, node_id } => write!(f, "record member {member} as node {node_id}"),
             Self::ReplaceCharter(charter) => write!(f, "replace the charter by number {}", charter.serial),
             Self::QueueRestart { node_id, is_wanted: true } => write!(f, "queue the restart of node {node_id}"),

@@ -22,7 +22,7 @@ use sidecar_util::{Hotkey, MemberId};
 
 use crate::budget::Budget;
 use crate::keyspace::{self, KeyspaceError, Put};
-use crate::proof::{Digest, Seal, Signer, Tree, WIDTH, shared, statement, value_digest};
+use crate::proof::{Digest, Seal, Signer, Tree, VerifiedRoot, WIDTH, shared, statement, value_digest};
 use crate::state::encode;
 use crate::{ReplicatedState, Reply};
 
@@ -284,7 +284,8 @@ impl ReplicatedState {
         }
         let sender = self.sender(envelope.hotkey, envelope.sequence);
         self.set_writer(sender, Writer { signer: signer.clone(), sequence: envelope.sequence });
-        let seal = Seal { signer, sequence: envelope.sequence, rest, signature: signature.to_bytes() };
+        let verified = VerifiedRoot(values.root().into());
+        let seal = Seal { signer, sequence: envelope.sequence, rest, signature: signature.to_bytes(), verified };
         let steps = values.into_steps(seal, &self.keyspace.proofs);
         let mut proofs = steps.iter().flat_map(|step| std::iter::repeat_n(step, WIDTH));
         for_each_put(&mut envelope.commands, &mut |put| put.proof = proofs.next().cloned());
@@ -325,11 +326,10 @@ impl ReplicatedState {
 
     /// Returns the caller with its quota, after checking its permissions and the store's free space.
     fn author<'a>(&self, caller: &'a str, command: &keyspace::Command) -> Result<keyspace::Author<'a>, KeyspaceError> {
-        self.judge(caller, &command.uses()).map_err(|_| KeyspaceError::PermissionDenied)?;
+        let uses = command.uses();
+        self.judge(caller, &uses).map_err(|_| KeyspaceError::PermissionDenied)?;
         self.check_space(command)?;
-        let limits = self.access.as_ref().map_or_default(|table| table.limits(caller));
-        let [keys, bytes] = [limits.keys, limits.bytes].map(|limit| limit.unwrap_or(u64::MAX));
-        Ok(keyspace::Author { name: caller, quota: keyspace::Usage { keys, bytes } })
+        Ok(keyspace::Author { name: caller, quota: self.quota(caller, &uses) })
     }
 }
 
@@ -407,6 +407,9 @@ mod tests {
         assert!(open(&mut state, envelope(GROUP, 3, 1, "new")).is_ok());
         assert_eq!(certify(&mut state, certificate(GROUP, 1, 2)), Err(EnvelopeError::Repeated), "an old certificate");
         assert_eq!(value(&state), "new");
+        // The proof of an envelope with one value has no path, so only the signature can reject another value.
+        let (key, step) = state.keyspace.proven().next().unwrap();
+        assert_eq!([b"new", b"old"].map(|value| step.author(&key, value)), [Some(hotkey()), None]);
     }
 
     #[test]
@@ -434,6 +437,11 @@ mod tests {
             let other = author(&first, (name + 1) % 70);
             assert_eq!(check(&AuthorBody { key: other.key, ..body.clone() }), Err(ProofError::OtherValue));
             assert_eq!(check(&AuthorBody { value: "bmV3".into(), ..body }), Err(ProofError::OtherValue));
+        }
+        // Whoever writes a backup can attach a valid proof to another value.
+        let (name, step) = first.keyspace.proven().next().unwrap();
+        for (value, author) in [("forged", None), ("value of 0", Some(hotkey())), ("forged", None)] {
+            assert_eq!(step.author(&name, value.as_bytes()), author);
         }
         let second = write(2, (1..70).map(|name| put(name, "second")).collect());
         let [before, after] = [&first, &second].map(|state| state.keyspace.proofs.bytes());

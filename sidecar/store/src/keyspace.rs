@@ -12,6 +12,7 @@
 //! [`Keyspace::sweep`] later frees their memory on this replica. In between, watchers that are still reading can
 //! finish.
 
+mod authors;
 mod cleanup;
 mod cost;
 pub(crate) mod decode;
@@ -31,6 +32,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound::Included;
 use std::sync::Arc;
 
+pub use authors::AuthorsPage;
 pub use decode::with_steps_max;
 pub use events::{Event, EventPosition, KeyValueRef};
 pub use lease_clock::LeaseClock;

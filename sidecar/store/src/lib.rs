@@ -21,6 +21,7 @@ pub mod keyspace;
 mod maintenance;
 pub mod proof;
 mod restore;
+mod shares;
 mod snapshot;
 mod space;
 mod state;

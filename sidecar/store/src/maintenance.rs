@@ -1,7 +1,7 @@
 //! Removes the data that departed callers have left behind.
 //!
-//! A UID's keys are deleted at the block in which the UID changes hands. A deregistered hotkey's keys, leases and
-//! certificates are deleted after a retention period. That period is counted in blocks, so nothing expires while the
+//! A UID's keys are deleted at the block in which the UID changes hands. A deregistered hotkey's keys, inbox, leases
+//! and certificates are deleted after a retention period. That period is counted in blocks, so nothing expires while the
 //! chain is unreachable.
 //!
 //! Keys under prefixes that only validators share are kept. Otherwise a Network would lose its data after replacing a
@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use sidecar_util::access::{Grantee, KeyPrefix, RETENTION_BLOCKS_DEFAULT, StoreRole};
 use sidecar_util::{Hotkey, Uid};
 
-use crate::access::{Access, AccessTable, Observation};
+use crate::access::{Access, AccessTable, INBOXES, Observation};
 use crate::envelope::Writer;
 use crate::keyspace::KeyRange;
 use crate::{Command, ReplicatedState};
@@ -73,6 +73,9 @@ impl ReplicatedState {
                 self.remove_certificates(name);
             }
             self.keyspace.delete_keys_of(name, &table.left_by(name));
+            if let Some(inbox) = self.inbox(name) {
+                self.keyspace.delete_all(inbox);
+            }
         }
         let departed = self.departed(maintenance);
         if let Some(v2) = &mut self.v2 {
@@ -88,12 +91,21 @@ impl ReplicatedState {
         let members: BTreeSet<String> = maintenance.members.iter().map(Hotkey::to_string).collect();
         let certified = self.writers.values().map(|writer| writer.certificate().hotkey.to_string());
         let callers = self.keyspace.callers().map(str::to_owned).chain(certified);
+        // A hotkey that has never written can have an inbox too.
+        let inboxes = self.keyspace.directories(INBOXES).filter(|name| !table.is_named(name));
+        let callers = callers.chain(inboxes.filter(|name| self.inbox(name).is_some()).map(str::to_owned));
         let with_block = |name: String| {
             // The blocks of a restarted chain have lower numbers.
             let since = v2.departed.get(&name).map_or(maintenance.block, |since| maintenance.block.min(*since));
             (name, since)
         };
         callers.filter(|name| !table.is_named(name) && !members.contains(name)).map(with_block).collect()
+    }
+
+    /// Returns the inbox of a hotkey, if it has keys and this version of the state cleans it up.
+    fn inbox(&self, name: &str) -> Option<KeyRange> {
+        let inbox = KeyRange::prefix(format!("{INBOXES}{name}/"));
+        (self.version() >= 3 && name.parse::<Hotkey>().is_ok() && self.keyspace.has_keys(&inbox)).then_some(inbox)
     }
 
     /// Returns whether a departed caller has anything left that can be removed.
@@ -107,7 +119,7 @@ impl ReplicatedState {
             self.keyspace.has_lease_or_unused_number(name)
                 || certificates.any(|found| Some(found.hotkey) == hotkey && found.generation <= self.generation_max())
         };
-        has_keys() || (!table.has_writes(name) && has_rest())
+        has_keys() || self.inbox(name).is_some() || (!table.has_writes(name) && has_rest())
     }
 
     /// Returns the highest generation that a certificate can have and still be removed.

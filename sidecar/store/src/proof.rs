@@ -7,8 +7,8 @@
 //!
 //! Only current values have proofs, and proofs count towards the store's memory.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
@@ -69,10 +69,20 @@ pub fn check(body: &AuthorBody) -> Result<Hotkey, ProofError> {
         signature: bytes::<64>("certificate", &proof.certificate)?.to_vec(),
     };
     let statement = statement(&proof.group, &proof.hotkey, proof.sequence, &bytes("rest", &proof.rest)?, &digest);
-    let signature = Signature::from_bytes(&bytes("signature", &proof.signature)?);
+    check_signatures(&proof.group, &certificate, &statement, &bytes("signature", &proof.signature)?)?;
+    Ok(proof.hotkey)
+}
+
+/// Checks that the certified key has signed an envelope's statement, and that the hotkey has signed the certificate.
+fn check_signatures(
+    group: &str,
+    certificate: &Certificate,
+    statement: &[u8],
+    signature: &[u8; 64],
+) -> Result<(), ProofError> {
     let key = VerifyingKey::from_bytes(&certificate.key).map_err(|_| ProofError::Malformed("process_key"))?;
-    key.verify_strict(&statement, &signature).map_err(|_| ProofError::Signature)?;
-    if certificate.is_valid(&proof.group) { Ok(proof.hotkey) } else { Err(ProofError::Certificate) }
+    key.verify_strict(statement, &Signature::from_bytes(signature)).map_err(|_| ProofError::Signature)?;
+    if certificate.is_valid(group) { Ok(()) } else { Err(ProofError::Certificate) }
 }
 
 fn bytes<const N: usize>(field: &'static str, text: &str) -> Result<[u8; N], ProofError> {
@@ -163,7 +173,21 @@ pub(crate) struct Seal {
     /// Digest of the commands without keys and values of their puts.
     pub(crate) rest: Digest,
     pub(crate) signature: [u8; 64],
+    pub(crate) verified: VerifiedRoot,
 }
+
+/// The root of the Merkle tree for which a seal's signatures are known to be valid. A seal from a snapshot has none
+/// until it is first verified. This is a cache, and so no part of the state.
+#[derive(Debug, Default)]
+pub(crate) struct VerifiedRoot(pub(crate) OnceLock<Digest>);
+
+impl PartialEq for VerifiedRoot {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl Eq for VerifiedRoot {}
 
 /// The certificate of a sidecar's signing key, with the id of the group for which it is valid.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -178,10 +202,31 @@ impl Step {
         Arc::new(Self { content, memory: memory.clone() })
     }
 
+    /// Returns the hotkey that has signed this key and value, if the proof that starts at this step is valid.
+    pub(crate) fn author(&self, key: &[u8], value: &[u8]) -> Option<Hotkey> {
+        let (mut digest, mut step) = (value_digest(key, value), self);
+        let Seal { signer, sequence, rest, signature, verified } = loop {
+            match &step.content {
+                Content::Digests(digests, next) if digests.contains(&digest) => {
+                    (digest, step) = (step_digest(digests), next);
+                }
+                Content::Digests(..) => return None,
+                Content::Seal(seal) => break seal,
+            }
+        };
+        let Signer { group, certificate } = &**signer;
+        if verified.0.get() != Some(&digest) {
+            let statement = statement(group, &certificate.hotkey, *sequence, rest, &digest);
+            check_signatures(group, certificate, &statement, signature).ok()?;
+            verified.0.get_or_init(|| digest);
+        }
+        Some(certificate.hotkey)
+    }
+
     /// Returns the proof that starts at this step, in the form that [`check`] accepts.
     pub(crate) fn proof(&self) -> ValueProof {
         let (mut path, mut step) = (Vec::new(), self);
-        let Seal { signer, sequence, rest, signature } = loop {
+        let Seal { signer, sequence, rest, signature, .. } = loop {
             match &step.content {
                 Content::Digests(digests, next) => {
                     path.push(digests.iter().map(hex::encode).collect());

@@ -130,7 +130,8 @@ impl ReplicatedState {
             return Err(SnapshotError::Damaged);
         }
         let (access, keyspace) = (access.map(Arc::new), restore.finish()?);
-        Ok(Self { weights, members, node_ids, alarms, elections, restored, access, writers, keyspace, v2 })
+        let is_v3 = format >= 3;
+        Ok(Self { weights, members, node_ids, alarms, elections, restored, access, writers, keyspace, v2, is_v3 })
     }
 }
 
@@ -191,7 +192,7 @@ mod tests {
             assert!(ReplicatedState::decode(&damaged[..]).is_err(), "byte {at}");
         }
         let mut newer = bytes;
-        newer[5] = 3;
-        assert_eq!(ReplicatedState::decode(&newer[..]), Err(SnapshotError::TooNew { found: 3, known: 2 }));
+        newer[5] = 4;
+        assert_eq!(ReplicatedState::decode(&newer[..]), Err(SnapshotError::TooNew { found: 4, known: 3 }));
     }
 }

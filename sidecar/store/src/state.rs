@@ -14,7 +14,7 @@ use crate::charter::Charter;
 use crate::envelope::Writer;
 use crate::keyspace::Keyspace;
 use crate::restore::Staged;
-use crate::{ApplyError, MemberRecord, WeightTable};
+use crate::{ApplyError, Command, MemberRecord, WeightTable};
 
 /// Maximum number of entries in a table of election weights. The chain allows at most 64 validators on a subnet of 256
 /// slots.
@@ -24,10 +24,16 @@ pub(crate) const ELECTIONS_MAX: usize = 10;
 
 /// The newest version of the state. The version decides which commands exist, and what they do.
 ///
-/// Every state starts at version 1, and [`crate::Command::Upgrade`] raises the version. Old log entries therefore keep
-/// their results, and members on different releases agree. Any change to a command's effect must be conditional on
+/// Every state starts at version 1, and [`ReplicatedState::next_upgrade`] raises the version. Old log entries therefore
+/// keep their results, and members on different releases agree. Any change to a command's effect must be conditional on
 /// [`ReplicatedState::version`].
-pub const VERSION: u16 = 2;
+///
+/// Version 3 has the data of version 2, and changes these rules:
+/// - Each miner's quota is reserved, and locks have space beyond a validator's quota.
+/// - A denial to miners also applies to other owners' validators.
+/// - Only an administrator can delete another validator's data.
+/// - The inbox of a deregistered hotkey is deleted.
+pub const VERSION: u16 = 3;
 
 /// All data that the group has agreed on.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -51,6 +57,7 @@ pub struct ReplicatedState {
     pub(crate) keyspace: Keyspace,
     /// `None` while the state has version 1.
     pub(crate) v2: Option<Version2>,
+    pub(crate) is_v3: bool,
 }
 
 /// The part of the state that exists only from version 2. Snapshots encode its fields by position.
@@ -79,12 +86,21 @@ pub(crate) struct Version2 {
 impl ReplicatedState {
     /// An empty state with the newest version.
     pub fn newest() -> Self {
-        Self { v2: Some(Version2::default()), ..Self::default() }
+        Self { v2: Some(Version2::default()), is_v3: true, ..Self::default() }
     }
 
     /// Version of the state. See [`VERSION`].
     pub fn version(&self) -> u16 {
-        if self.v2.is_some() { 2 } else { 1 }
+        1 + u16::from(self.v2.is_some()) + u16::from(self.is_v3)
+    }
+
+    /// Returns the command that raises the version by one, or `None` if the state has the newest version.
+    pub fn next_upgrade(&self) -> Option<Command> {
+        match self.version() {
+            1 => Some(Command::Upgrade),
+            2 => Some(Command::UpgradeTo3),
+            _ => None,
+        }
     }
 
     pub(crate) fn version_2(&mut self) -> Result<&mut Version2, ApplyError> {
@@ -156,11 +172,14 @@ impl ReplicatedState {
     /// SHA-256 of the state in 64 hex digits. Replicas at the same log index have the same hash. The cost does not depend
     /// on the number and size of the values.
     pub fn hash(&self) -> String {
-        let Self { weights, members, node_ids, alarms, elections, restored, access, writers, keyspace, v2 } = self;
+        let Self { weights, members, node_ids, alarms, elections, restored, access, writers, keyspace, v2, is_v3 } =
+            self;
         let keys = (keyspace.compacted(), keyspace.digest());
         let access = access.as_deref();
         let all = encode(&(weights, members, node_ids, alarms, elections, restored.len(), access, writers, keys));
-        hex::encode(Sha256::digest(v2.iter().fold(all, |all, v2| append(v2, all))))
+        let mut all = v2.iter().fold(all, |all, v2| append(v2, all));
+        all.extend(is_v3.then_some(3));
+        hex::encode(Sha256::digest(all))
     }
 }
 

@@ -1,5 +1,6 @@
 //! The store's access control rules, as users write them in a Network or in the file for a standalone store.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::ops::RangeInclusive;
 use std::str::FromStr;
@@ -61,9 +62,13 @@ pub enum Grantee {
     Role(StoreRole),
     /// A single caller: a hotkey, or the name of a user of a standalone store.
     Caller(String),
+    /// The Network's own validators. Only bindings can name them.
+    OwnValidators,
 }
 
 impl Grantee {
+    const OWN_VALIDATORS: &str = "own-validators";
+
     /// Checks that the grantee is a role or a hotkey, as the rules of a group's store require.
     ///
     /// # Errors
@@ -71,6 +76,7 @@ impl Grantee {
     pub fn check_hotkey(&self) -> Result<(), ValueError> {
         match self {
             Self::Role(_) => Ok(()),
+            Self::OwnValidators => Err(ValueError::new("to", self, "only works in `bindings`: name each hotkey")),
             Self::Caller(name) => name.parse::<Hotkey>().map(drop).map_err(|_| {
                 let expected =
                     "is neither a role nor a hotkey: use owner, validator, miner, observer or an SS58 address";
@@ -87,6 +93,9 @@ impl FromStr for Grantee {
         if let Some(role) = StoreRole::ALL.into_iter().find(|role| role.name() == text) {
             return Ok(Self::Role(role));
         }
+        if text == Self::OWN_VALIDATORS {
+            return Ok(Self::OwnValidators);
+        }
         check_caller(text).map(|()| Self::Caller(text.to_owned())).map_err(|error| error.of_field("to"))
     }
 }
@@ -96,6 +105,7 @@ impl fmt::Display for Grantee {
         match self {
             Self::Role(role) => role.fmt(f),
             Self::Caller(name) => f.write_str(name),
+            Self::OwnValidators => f.write_str(Self::OWN_VALIDATORS),
         }
     }
 }
@@ -216,7 +226,7 @@ pub struct Binding {
     pub write: Vec<KeyPrefix>,
 }
 
-/// An access rule that forbids callers to use the store keys with certain prefixes. It overrides all bindings.
+/// An access rule that forbids callers to use the store keys with certain prefixes. It overrides the bindings.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Denial {
@@ -286,6 +296,21 @@ impl StoreAccess {
         u64::from(self.size_mib.unwrap_or(SIZE_MIB_DEFAULT)) << 20
     }
 
+    /// Returns the bindings, with one for each of `members` in place of each binding for the Network's own validators.
+    pub fn bindings_for(&self, members: &BTreeSet<Hotkey>) -> Vec<Binding> {
+        let mut bindings = Vec::new();
+        for binding in &self.bindings {
+            if binding.to == Grantee::OwnValidators {
+                let of_member =
+                    |member: &Hotkey| Binding { to: Grantee::Caller(member.to_string()), ..binding.clone() };
+                bindings.extend(members.iter().map(of_member));
+            } else {
+                bindings.push(binding.clone());
+            }
+        }
+        bindings
+    }
+
     /// Returns the error for the first binding prefix that is ignored because no separator follows its `{uid}`. All
     /// other rules still apply.
     pub fn ignored_prefix(&self) -> Option<ValueError> {
@@ -302,6 +327,7 @@ impl StoreAccess {
             return Err(ValueError::new("size_mib", size, "is out of bounds: use 8 to 1024"));
         }
         let (bindings, denials) = (self.bindings.iter().map(|rule| &rule.to), self.deny.iter().map(|rule| &rule.to));
+        let bindings = bindings.filter(|to| **to != Grantee::OwnValidators);
         let limits = self.limits.iter().map(|rule| &rule.to);
         bindings.chain(denials).chain(limits).try_for_each(Grantee::check_hotkey)
     }
@@ -350,6 +376,9 @@ mod tests {
         assert!(parse(r#"{"deny": [{"to": "a/b", "keys": [""]}]}"#).unwrap_err().contains("is not a name"));
         let typo = parse(r#"{"bindings": [{"to": "miners"}]}"#).unwrap().check().unwrap_err().to_string();
         assert!(typo.starts_with("to: `miners` is neither a role"), "{typo}");
+        assert_eq!(parse(r#"{"bindings": [{"to": "own-validators"}]}"#).unwrap().check(), Ok(()));
+        let own = parse(r#"{"limits": [{"to": "own-validators"}]}"#).unwrap().check().unwrap_err().to_string();
+        assert!(own.starts_with("to: `own-validators` only works in `bindings`"), "{own}");
         let large = parse(r#"{"size_mib": 1025}"#).unwrap().check().unwrap_err().to_string();
         assert_eq!(
             large,

@@ -88,7 +88,7 @@ pub fn ip_to_chain(ip: IpAddr) -> (u128, u8) {
 
 /// Whether an address is public. Private, shared, loopback, link-local, documentation, benchmark, multicast and
 /// reserved addresses are not.
-fn is_public_ip(ip: IpAddr) -> bool {
+pub fn is_public_ip(ip: IpAddr) -> bool {
     match ip {
         IpAddr::V4(ip) => is_public_v4(ip),
         IpAddr::V6(ip) => match ip.to_ipv4_mapped() {

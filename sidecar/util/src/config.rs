@@ -88,6 +88,11 @@ impl NetworkConfig {
         self.remote_store.clone().filter(|store| store.for_validators)
     }
 
+    /// Returns whether the chain with this genesis hash is a development chain.
+    pub fn is_local(&self, genesis_hash: &BlockHash) -> bool {
+        self.allow_private_addresses && !PUBLIC_CHAINS.contains(&&*genesis_hash.to_string())
+    }
+
     /// [`Self::verification_ttl_s`] as a duration.
     pub fn verification_ttl(&self) -> Duration {
         Duration::from_secs(self.verification_ttl_s)
@@ -296,6 +301,21 @@ impl AxonCorrection {
         };
         SocketAddr::new(self.ip.unwrap_or(address.ip()), port)
     }
+}
+
+/// What a validator's sidecar must know about its own trial. Like [`AxonCorrection`], this has a file of its own next to
+/// the [`NodeSettings`] file.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SidecarTrial {
+    /// Whether a rollback could bring back another sidecar. The group then keeps the version of its state, which that
+    /// sidecar can read.
+    pub may_roll_back: bool,
+}
+
+impl SidecarTrial {
+    /// Extension that replaces the settings file's extension to form this file's path.
+    pub const EXTENSION: &str = "trial.json";
 }
 
 #[cfg(test)]

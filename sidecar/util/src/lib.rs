@@ -33,7 +33,7 @@ pub mod wallet;
 
 pub use account::{AccountId, Coldkey, Hotkey, SS58_PREFIX};
 pub use amount::{Alpha, RAO_PER_TAO, Tao};
-pub use axon::{Axon, AxonProtocol, check_port, check_public_ip, ip_from_chain, ip_to_chain};
+pub use axon::{Axon, AxonProtocol, check_port, check_public_ip, ip_from_chain, ip_to_chain, is_public_ip};
 pub use duration::short_duration;
 pub use earnings::{Earnings, Market};
 pub use endpoint::Endpoint;

@@ -41,3 +41,26 @@ pub struct ValueProof {
     /// Signature of the process key for the envelope.
     pub signature: String,
 }
+
+/// Response of `GET /v1/store/authors`: one page of the keys with a prefix.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct AuthorsBody {
+    /// The keys of this page, in order.
+    pub keys: Vec<KeyAuthor>,
+    /// The parameter `start` for the next page; null after the last page.
+    pub next: Option<String>,
+}
+
+/// Who has written the current value of a key.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct KeyAuthor {
+    /// Key in base64.
+    pub key: String,
+    /// Revision of the last change of the key.
+    pub revision: i64,
+    /// Size of the value, in bytes.
+    pub size: usize,
+    /// Hotkey that has signed the value; null if there is no valid proof.
+    #[schema(value_type = Option<Hotkey>)]
+    pub hotkey: Option<String>,
+}

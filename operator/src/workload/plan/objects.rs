@@ -2,15 +2,17 @@
 
 use crds::v1alpha1::Network;
 use k8s_openapi::api::core::v1::Pod;
+use sidecar_util::config::SidecarTrial;
 use sidecar_util::{Hotkey, NetUid};
 
 use crate::model::genesis::genesis;
 use crate::model::replicas::Replica;
-use crate::model::workload::Workload;
+use crate::model::revision::Revision;
+use crate::model::workload::{Kind, Workload};
 use crate::resources::ports::SidecarPorts;
 use crate::resources::settings::ObservedSettings;
 use crate::resources::{
-    claim, lease, reservation, role, role_binding, service, service_account, settings, source, variables,
+    claim, lease, placeholder, reservation, role, role_binding, service, service_account, settings, source, variables,
 };
 use crate::workload::axon_address;
 use crate::workload::observe::{Observed, Reservation};
@@ -30,6 +32,7 @@ pub(super) fn of_spec(
     network: &Network,
     hotkey: &Hotkey,
     lease: &SigningLease<'_>,
+    observed_settings: ObservedSettings,
 ) -> Vec<Step> {
     let mut steps = vec![Step::ServiceAccount(Box::new(service_account::service_account(workload)))];
     if lease.is_in_use() {
@@ -58,7 +61,7 @@ pub(super) fn of_spec(
     for config_map in variables::config_maps(workload, network).into_iter().chain(source::config_map(workload)) {
         steps.push(Step::Variables(Box::new(config_map)));
     }
-    if let Some(config_map) = settings::config_map(workload, observed_settings(workload, observed)) {
+    if let Some(config_map) = settings::config_map(workload, observed_settings) {
         steps.push(Step::Settings(Box::new(config_map)));
     } else if observed.has_settings {
         // Empty an existing ConfigMap, so that settings that were removed from the spec stop applying.
@@ -78,8 +81,10 @@ fn sidecar_ports(workload: &Workload, pod: Option<&Pod>) -> SidecarPorts {
 }
 
 /// Returns the sidecar's settings that depend on the state of the cluster, such as the axon address to publish.
-pub(super) fn observed_settings(workload: &Workload, observed: &Observed) -> ObservedSettings {
+/// `sidecar` is the image that the spec asks for.
+pub(super) fn observed_settings(workload: &Workload, observed: &Observed, sidecar: &str) -> ObservedSettings {
     ObservedSettings {
+        trial: SidecarTrial { may_roll_back: workload.key.kind == Kind::Validator && may_roll_back(observed, sidecar) },
         axon: observed.axon.as_ref().and_then(|axon| axon.as_ref().ok().copied()),
         restart: observed.restart,
         correction: axon_address::correction(
@@ -89,6 +94,15 @@ pub(super) fn observed_settings(workload: &Workload, observed: &Observed) -> Obs
             observed.pod.as_ref(),
         ),
     }
+}
+
+/// Returns whether a rollback could bring back another sidecar. That is already true before the pod gets the image
+/// `asked`, so that the new sidecar knows it from its start.
+fn may_roll_back(observed: &Observed, asked: &str) -> bool {
+    let Some(working) = &observed.history.working else { return false };
+    let proven = working.revision().shared.sidecar;
+    let live = observed.pod.as_ref().filter(|pod| !placeholder::is_placeholder(pod));
+    proven != asked || live.is_some_and(|pod| Revision::of(pod).shared.sidecar != proven)
 }
 
 /// Returns the steps for the objects that the last working pod needs in order to be recreated while the spec is

@@ -36,6 +36,7 @@ mod restored;
 mod rollbacks;
 mod scores;
 mod source;
+mod state_version;
 mod trial;
 mod unsupported;
 mod updates;
@@ -380,7 +381,11 @@ fn the_last_working_pod_returns_if_the_new_one_does_not_become_ready() {
     assert_eq!(kinds(&running.steps), LASTING, "the working pod is left alone");
     let upgraded =
         plan(&bad, &Observed { pod: Some((**pod).clone()), ..known.clone() }, &image("example/sidecar:2"), now());
-    assert_eq!(kinds(&upgraded.steps), LASTING, "an upgrade of the operator does not try the failed edit again");
+    assert_eq!(
+        kinds(&upgraded.steps)[LASTING.len()..],
+        ["settings"],
+        "an upgrade of the operator does not try the failed edit again"
+    );
     let corrected = validator(|value| value["spec"]["template"]["spec"]["containers"][0]["image"] = json!("right"));
     let next = plan(&corrected, &Observed { pod: Some((**pod).clone()), ..known }, &image(IMAGE), now());
     assert_eq!((kinds(&next.steps).last(), next.lifecycle.behind), (Some(&"replace pod"), None));

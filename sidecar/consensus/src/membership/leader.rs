@@ -16,7 +16,7 @@ use openraft::{ChangeMembers, Precondition, ServerState};
 use parking_lot::Mutex;
 use sidecar_store::charter::Trust;
 use sidecar_store::election_weights::{Observation, next};
-use sidecar_store::{ApplyError, Command, Reply, VERSION, access};
+use sidecar_store::{ApplyError, Command, Reply, access};
 use sidecar_util::config::{GroupConfig, Member, Tier};
 use sidecar_util::consensus::{Election, ElectionReason};
 use sidecar_util::{Hotkey, MemberId, Tao};
@@ -26,6 +26,7 @@ use tokio::time::Instant;
 use crate::election::hand_over::hand_over;
 use crate::election::performance::{DiskJudge, PERIOD};
 use crate::membership::changes::{MembershipChange, Peer, Phase, View};
+use crate::membership::upgrade;
 use crate::rpc::guard::Transfers;
 use crate::rpc::network::Link;
 use crate::rpc::wire::{Hello, RequestBody};
@@ -132,7 +133,7 @@ impl LeaderTask {
                 self.judge_performance();
                 // Roles come first, so that revoking a caller's permissions does not wait for the other steps.
                 self.replicate_access().await
-                    & self.upgrade().await
+                    & upgrade::run(&self).await
                     & self.replicate_weights().await
                     & self.record_election().await
                     & self.change_membership().await
@@ -208,31 +209,6 @@ impl LeaderTask {
             tracing::info!(block, callers, "roles of the store replicated");
         }
         done
-    }
-
-    /// Upgrades the state's version as soon as all nodes support the new one. Returns whether the state has the new
-    /// version.
-    async fn upgrade(&self) -> bool {
-        if self.replica.live().state.version() >= VERSION {
-            return true;
-        }
-        let me = self.link.disk.identity();
-        let membership = self.raft.server_metrics().borrow_watched().membership_config.membership().clone();
-        let nodes = membership.nodes().filter(|(id, _)| **id != me.node_id);
-        let nodes: Vec<Member> = nodes.map(|(_, node)| self.link.directory.resolve(node)).collect();
-        let mut listed = self.link.directory.members();
-        listed.retain(|member| member.id() != self.link.me && !nodes.contains(member));
-        let replies = join_all(nodes.iter().chain(&listed).map(|member| self.link.hello(member))).await;
-        let knows = |hello: &Option<Hello>| hello.as_ref().map(|hello| hello.details.version >= VERSION);
-        let (nodes, listed) = replies.split_at(nodes.len());
-        // A listed member that has not joined and is silent may never start, so it does not block the upgrade.
-        if nodes.iter().any(|hello| knows(hello) != Some(true))
-            || listed.iter().any(|hello| knows(hello) == Some(false))
-        {
-            return false;
-        }
-        tracing::info!(version = VERSION, "upgrading the state of the group");
-        self.propose(Command::Upgrade).await.is_some()
     }
 
     /// Writes to the log why this member became the leader. Returns whether the current term's election is recorded.
@@ -347,7 +323,7 @@ impl LeaderTask {
         self.finish(self.raft.change_membership_if(members, true, [guard])).await.is_some()
     }
 
-    async fn propose(&self, command: Command) -> Option<Reply> {
+    pub(super) async fn propose(&self, command: Command) -> Option<Reply> {
         let reply = self.finish(self.raft.client_write((&command).into())).await?.data;
         if let Reply::Refused(error) = &reply {
             tracing::warn!(%error, "the group refused a command");

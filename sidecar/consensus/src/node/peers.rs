@@ -99,6 +99,7 @@ impl Inner {
             RequestBody::Charter => {
                 Ok(ReplyBody::Charter(self.directory.charter().map(|charter| Charter::clone(&charter))))
             }
+            RequestBody::MayRollBack => Ok(ReplyBody::MayRollBack(link.trial.borrow().may_roll_back)),
             RequestBody::Outdated(leader) => self.stop_as_outdated(leader).await,
         }
     }

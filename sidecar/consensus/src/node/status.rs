@@ -73,6 +73,7 @@ impl Inner {
             let live = self.replica.live();
             (live.index, live.state.hash(), live.state.keyspace().count(), live.state.version())
         };
+        let size_bytes_needed = self.replica.live().state.size_bytes_needed();
         let obstacles = self.obstacles.lock().clone();
         let why_leaderless = self.connection_problem.lock().clone().or(obstacles.own);
         let has_foreign_votes = self
@@ -127,6 +128,7 @@ impl Inner {
             state_hash,
             keys,
             state_version,
+            size_mib_needed: size_bytes_needed.map(|bytes| bytes.div_ceil(1 << 20)),
             restart_turn: has_foreign_votes.then(|| self.has_turn.load(Ordering::Relaxed)),
             not_joined: obstacles.external,
             voters: hotkeys(true),

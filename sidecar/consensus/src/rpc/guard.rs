@@ -100,6 +100,7 @@ fn vote_of(body: &RequestBody) -> Option<&Vote> {
         | RequestBody::ReadIndex
         | RequestBody::Lease { .. }
         | RequestBody::Charter
+        | RequestBody::MayRollBack
         | RequestBody::Progress => None,
         RequestBody::Append(request) => Some(&request.vote),
         RequestBody::Vote(request) | RequestBody::PreVote(request) => Some(&request.vote),

@@ -13,9 +13,10 @@ use openraft::network::RPCOption;
 use openraft::{OptionalSend, RPCTypes, RaftNetworkFactory, RaftNetworkV2};
 use parking_lot::Mutex;
 use sidecar_store::charter::Trust;
-use sidecar_util::config::Member;
+use sidecar_util::config::{Member, SidecarTrial};
 use sidecar_util::consensus::ElectionReason;
 use sidecar_util::{MemberId, NetUid};
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::rpc::acknowledged::{Acknowledgements, SentAppend};
@@ -43,6 +44,7 @@ pub(crate) struct Link {
     /// This member.
     pub(crate) me: MemberId,
     pub(crate) netuid: NetUid,
+    pub(crate) trial: watch::Receiver<Arc<SidecarTrial>>,
     pub(crate) disk: Arc<Disk>,
     pub(crate) snapshot_file: Arc<SnapshotFile>,
     pub(crate) directory: Directory,

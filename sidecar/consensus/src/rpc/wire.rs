@@ -95,6 +95,9 @@ pub(crate) enum RequestBody {
     /// Tells the receiver that its disk is older than what it has acknowledged, so that it sets its files aside.
     /// Contains the leader's vote. Members before 0.4.0 refuse this request as unreadable.
     Outdated(#[serde(with = "crate::types::format")] Vote),
+    /// Asks whether a rollback could still replace the receiver's sidecar. Members that know version 3 of the state
+    /// understand this request.
+    MayRollBack,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -141,6 +144,7 @@ pub(crate) enum ReplyBody {
     /// The replication progress of each member. Empty if the replying member is not the leader.
     Progress(Vec<(NodeId, Progress)>),
     Charter(Option<Charter>),
+    MayRollBack(bool),
 }
 
 /// The member cannot confirm that it leads.
@@ -252,6 +256,7 @@ impl PeerRequest {
             RequestBody::Progress => "progress",
             RequestBody::Charter => "charter",
             RequestBody::Outdated(_) => "outdated",
+            RequestBody::MayRollBack => "may_roll_back",
         }
     }
 }

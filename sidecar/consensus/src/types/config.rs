@@ -1,9 +1,11 @@
 //! A member's configuration, and validation of the group's configuration.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 
-use sidecar_util::config::GroupConfig;
+use sidecar_util::config::{GroupConfig, SidecarTrial};
 use sidecar_util::{Hotkey, MemberId, NetUid};
+use tokio::sync::watch;
 
 use crate::types::error::ConsensusError;
 
@@ -21,12 +23,21 @@ pub struct ConsensusConfig {
     pub netuid: NetUid,
     /// Free space of the volume, in bytes, below which the group refuses new data. A large store needs more.
     pub reserve_bytes: u64,
+    /// Whether this sidecar is on trial, which keeps the group from raising the version of its state.
+    pub trial: watch::Receiver<Arc<SidecarTrial>>,
 }
 
 impl ConsensusConfig {
     /// Creates a configuration for replica 0 of a hotkey on subnet 0, with no disk space reserved.
     pub fn new(folder: PathBuf, hotkey: Hotkey) -> Self {
-        Self { folder, hotkey, replica: 0, netuid: NetUid(0), reserve_bytes: 0 }
+        Self {
+            folder,
+            hotkey,
+            replica: 0,
+            netuid: NetUid(0),
+            reserve_bytes: 0,
+            trial: watch::channel(Arc::default()).1,
+        }
     }
 
     pub(crate) fn id(&self) -> MemberId {

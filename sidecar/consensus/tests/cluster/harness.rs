@@ -6,12 +6,13 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use sidecar_consensus::fake::{self, FakeNetwork};
 use sidecar_consensus::{ConsensusConfig, ConsensusError, ConsensusManager, RequestError, StakeObservation};
 use sidecar_store::keyspace::{Command, KeyRange, Range, Reply};
-use sidecar_util::config::{GroupConfig, Member, TimingProfile};
+use sidecar_util::config::{GroupConfig, Member, SidecarTrial, TimingProfile};
 use sidecar_util::consensus::ElectionReason;
 use sidecar_util::http::GroupStatus;
 use sidecar_util::{Hotkey, RAO_PER_TAO, Tao};
@@ -38,6 +39,8 @@ pub(crate) fn member(seed: u8) -> Member {
 pub(crate) struct Cluster {
     pub(crate) network: FakeNetwork,
     group: watch::Sender<GroupConfig>,
+    /// The trial of each member that a test has given one before its start.
+    pub(crate) trials: BTreeMap<u8, watch::Sender<Arc<SidecarTrial>>>,
     disks: BTreeMap<u8, TempDir>,
     running: BTreeMap<u8, ConsensusManager>,
     block: u64,
@@ -63,7 +66,16 @@ impl Cluster {
         };
         let network = FakeNetwork::with_paused_clock();
         let (group, disks, running) = (watch::Sender::new(group), BTreeMap::new(), BTreeMap::new());
-        Self { network, group, disks, running, block: 0, reserve_bytes: 0, inactive: Vec::new() }
+        Self {
+            network,
+            group,
+            trials: BTreeMap::new(),
+            disks,
+            running,
+            block: 0,
+            reserve_bytes: 0,
+            inactive: Vec::new(),
+        }
     }
 
     /// Starts all members and waits until the group has all its voters.
@@ -106,6 +118,7 @@ impl Cluster {
         let disk = self.disks.entry(seed).or_insert_with(|| tempfile::tempdir().unwrap());
         let config = ConsensusConfig {
             reserve_bytes: self.reserve_bytes,
+            trial: self.trials.entry(seed).or_default().subscribe(),
             ..ConsensusConfig::new(disk.path().join("group"), hotkey(seed))
         };
         let transport = self.network.transport(hotkey(seed));

@@ -13,3 +13,4 @@ mod owners;
 mod performance;
 mod recovery;
 mod schedules;
+mod upgrades;

@@ -9,10 +9,12 @@ use tokio::time::timeout;
 use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
 
-use super::connect;
+use super::{connect, with_token};
 
-/// Maximum number of keys in a page. Pages contain no values, because the client shares the sidecar's memory limit.
-const PAGE_KEYS: i64 = 256;
+/// Maximum number of keys in a page.
+const PAGE_KEYS: i64 = 1024;
+/// Maximum size of a page, because the client shares the sidecar's memory limit. The largest value fits.
+const PAGE_BYTES_MAX: usize = 4 << 20;
 
 /// Time limit of each request. It is longer than the store's own wait for a leader or for the caller's rate limit.
 const TIMEOUT: Duration = Duration::from_mins(1);
@@ -26,40 +28,36 @@ pub struct KeysClient(KvClient<Channel>);
 pub struct ListedKey {
     /// Name of the key.
     pub key: Vec<u8>,
-    /// Revision of its last change.
-    pub revision: i64,
+    /// Size of its value, in bytes.
+    pub size: usize,
 }
 
 #[expect(clippy::missing_errors_doc, reason = "the type describes the errors of all methods")]
 impl KeysClient {
     /// Connects to `unix:///PATH` or `http://HOST:PORT`.
     pub async fn connect(address: &str) -> Result<Self, Status> {
-        Ok(Self(KvClient::new(connect(address).await?).max_decoding_message_size(usize::MAX)))
+        Ok(Self(KvClient::new(connect(address).await?).max_decoding_message_size(PAGE_BYTES_MAX)))
     }
 
     /// Returns the next keys of a range after the key `after`. An empty page is the end.
     pub async fn page(&mut self, range: &KeyRange, after: Option<&[u8]>) -> Result<Vec<ListedKey>, Status> {
         let (first, range_end) = range.clone().into_parts();
         let key = after.map_or(first, |after| [after, &[0]].concat());
-        let mut request = RangeRequest { key, range_end, limit: PAGE_KEYS, keys_only: true, ..RangeRequest::default() };
+        let mut request = RangeRequest { key, range_end, limit: PAGE_KEYS, ..RangeRequest::default() };
         loop {
             match in_time(self.0.range(request.clone())).await {
-                // Long keys can make a page exceed the response size limit, so retry with fewer keys.
-                Err(status) if status.code() == Code::ResourceExhausted && request.limit > 1 => request.limit /= 2,
+                // The page exceeds the store's limit or this client's, so retry with fewer keys.
+                Err(status)
+                    if matches!(status.code(), Code::ResourceExhausted | Code::OutOfRange) && request.limit > 1 =>
+                {
+                    request.limit = (request.limit / 4).max(1);
+                }
                 response => {
                     let entries = response?.kvs.into_iter();
-                    return Ok(entries
-                        .map(|entry| ListedKey { key: entry.key, revision: entry.mod_revision })
-                        .collect());
+                    return Ok(entries.map(|entry| ListedKey { key: entry.key, size: entry.value.len() }).collect());
                 }
             }
         }
-    }
-
-    /// Returns the size of a key's current value, or `None` if the key does not exist.
-    pub async fn value_bytes(&mut self, key: &[u8]) -> Result<Option<usize>, Status> {
-        let request = RangeRequest { key: key.to_vec(), serializable: true, ..RangeRequest::default() };
-        Ok(in_time(self.0.range(request)).await?.kvs.first().map(|entry| entry.value.len()))
     }
 
     /// Returns the number of keys in a range.
@@ -69,10 +67,11 @@ impl KeysClient {
         Ok(in_time(self.0.range(request)).await?.count)
     }
 
-    /// Deletes all keys in a range, and returns their number.
-    pub async fn delete(&mut self, range: &KeyRange) -> Result<i64, Status> {
+    /// Deletes all keys in a range, and returns their number. `token` is the administrator's.
+    pub async fn delete(&mut self, range: &KeyRange, token: Option<&str>) -> Result<i64, Status> {
         let (key, range_end) = range.clone().into_parts();
-        Ok(in_time(self.0.delete_range(DeleteRangeRequest { key, range_end, prev_kv: false })).await?.deleted)
+        let request = with_token(DeleteRangeRequest { key, range_end, prev_kv: false }, token);
+        Ok(in_time(self.0.delete_range(request)).await?.deleted)
     }
 }
 

@@ -48,3 +48,6 @@ pub(crate) const ROLE: &str = "role";
 
 /// Metadata key that allows a restore to replace the store's existing keys.
 pub(crate) const REPLACE: &str = "replace";
+
+/// Metadata key of the administrator's token, in a call that deletes keys or restores a snapshot.
+pub(crate) const ADMINISTRATOR: &str = "administrator";

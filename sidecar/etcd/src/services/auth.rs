@@ -13,7 +13,7 @@ use sidecar_store::keyspace::Keyspace;
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status};
 
-use crate::protocol::calls::{ROLE, needs_leader};
+use crate::protocol::calls::{ADMINISTRATOR, ROLE, needs_leader};
 use crate::protocol::errors::{invalid_token, no_token, with_data, wrong_password};
 use crate::services::api::Api;
 use crate::services::cluster::all;
@@ -61,6 +61,12 @@ impl Api {
             }
         };
         Ok(Some(caller))
+    }
+
+    /// Returns whether a request has the administrator's token.
+    pub(crate) fn is_administrator(&self, metadata: &MetadataMap) -> bool {
+        let (expected, found) = (&self.0.settings.administrator_token, metadata.get(ADMINISTRATOR));
+        expected.as_ref().zip(found).is_some_and(|(expected, found)| found == expected)
     }
 
     /// Checks permissions before a command is proposed. The group checks them again when it applies the log.

@@ -11,7 +11,7 @@ use sidecar_etcd_api::etcdserverpb::{
 };
 use sidecar_store::ENTRY_COST_MAX;
 use sidecar_store::access::{Access, Use};
-use sidecar_store::keyspace::{Command, Keyspace, Output, Reply};
+use sidecar_store::keyspace::{Command, KeyRange, Keyspace, Output, Reply};
 use tonic::{Request, Response, Status};
 
 use crate::limits::bandwidth::STEP_BYTES;
@@ -57,7 +57,17 @@ impl Kv for Api {
         &self,
         request: Request<DeleteRangeRequest>,
     ) -> Result<Response<DeleteRangeResponse>, Status> {
-        self.change(request).await
+        let mut caller = self.caller(request.metadata()).await?;
+        if self.is_administrator(request.metadata()) {
+            let DeleteRangeRequest { key, range_end, .. } = request.get_ref();
+            let uses = |access| [Use::Keys { access, range: KeyRange::new(&**key, &**range_end) }];
+            if self.authorise(&caller, &uses(Access::Delete)).await.is_err() {
+                self.authorise(&caller, &uses(Access::Administer)).await?;
+                // The group would refuse this deletion from the hotkey, so the store makes it itself.
+                caller = None;
+            }
+        }
+        self.change_as(caller, request).await
     }
 
     async fn txn(&self, request: Request<TxnRequest>) -> Result<Response<TxnResponse>, Status> {

@@ -44,6 +44,9 @@ impl AccessRules {
                 Grantee::Caller(name) if !self.users.contains_key(name) => {
                     return Err(ValueError::new("to", name, "is neither a role nor a user: add it to `users`"));
                 }
+                Grantee::OwnValidators => {
+                    return Err(ValueError::new("to", grantee, "needs a Network: use the role `validator`"));
+                }
                 _ => {}
             }
         }

@@ -47,6 +47,8 @@ pub struct Settings {
     pub quota_bytes: u64,
     /// How clients are identified, which determines their permissions.
     pub clients: Clients,
+    /// The secret with which a client shows that it is an administrator, and not the subnet's code.
+    pub administrator_token: Option<String>,
 }
 
 /// A member of the store.
@@ -103,7 +105,9 @@ impl Member {
         let mut random = random::generator();
         let [cluster_id, id] = std::array::from_fn(|_| random.random_range(1..=u64::MAX));
         let replica = Arc::new(Replica::default());
-        replica.apply(0, Some(sidecar_store::Command::Upgrade));
+        while let Some(upgrade) = replica.read_state(ReplicatedState::next_upgrade) {
+            replica.apply(0, Some(upgrade));
+        }
         replica.apply(0, Some(sidecar_store::Command::Resize { bytes: settings.quota_bytes }));
         if let Clients::Users(users) = &settings.clients {
             replica.apply(0, Some(sidecar_store::Command::ReplaceAccess(users.table.clone())));

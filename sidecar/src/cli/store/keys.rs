@@ -1,9 +1,9 @@
 //! `store list` and `store delete`: show and remove keys without `etcdctl`.
 //!
-//! Both commands use etcd's API, so the store applies the roles as it does for any client. That API does not report
-//! authors, so `list` asks the sidecar for them.
+//! The store applies the roles as it does for any client. etcd's API does not report authors, so `list` asks the sidecar
+//! if it can.
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::fmt::Write as _;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
@@ -13,19 +13,18 @@ use anyhow::{Context as _, anyhow, bail, ensure};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use clap::Args;
-use sidecar_client::{Address, Client, ClientError};
+use sidecar_client::{Address, Client};
 use sidecar_etcd::{KeysClient, ListedKey};
 use sidecar_store::keyspace::KeyRange;
-use sidecar_util::Hotkey;
-use sidecar_util::proof::AuthorBody;
-use tonic::Status;
+use sidecar_util::proof::{AuthorsBody, KeyAuthor};
 
+use super::{AdministratorArgs, refused};
 use crate::args::DEFAULTS;
 use crate::cli::client::{show, show_part};
 use crate::cli::output::or_none;
 
-/// Timeout for asking the sidecar who wrote a key. The sidecar answers from memory.
-const AUTHOR_TIMEOUT: Duration = Duration::from_secs(10);
+/// Timeout for one page of authors. It is longer than the sidecar's own wait for a leader.
+const AUTHORS_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Where the store and its sidecar are.
 #[derive(Debug, Clone, Args)]
@@ -60,69 +59,119 @@ pub(crate) struct DeleteArgs {
     yes: bool,
     #[command(flatten)]
     location: Location,
+    #[command(flatten)]
+    administrator: AdministratorArgs,
 }
 
 pub(super) async fn list(args: &ListArgs) -> anyhow::Result<()> {
-    let prefix = args.prefix.as_deref().unwrap_or_default().as_bytes();
-    let range = KeyRange::prefix(prefix);
-    let mut store = args.location.connect().await?;
-    let mut authors = Authors::new(&args.location.socket);
-
-    let mut page = store.page(&range, None).await.map_err(refused)?;
-    if page.is_empty() {
-        eprintln!("{}", no_keys(prefix));
-        return Ok(());
+    let prefix = args.prefix.as_deref().unwrap_or_default();
+    let mut table = Table::default();
+    if !list_with_authors(&args.location, prefix, &mut table).await? {
+        list_without_authors(&args.location, prefix, &mut table).await?;
     }
-    // Rows are printed as they arrive, with the key last, because both the list and a single key can be very long.
-    show(&row("BYTES", "AUTHOR", "KEY"))?;
-    while let Some(last) = page.last() {
-        for listed in &page {
-            let (bytes, author) = match authors.find(listed).await {
-                Some((bytes, author)) => (Some(bytes), author),
-                None => (store.value_bytes(&listed.key).await.map_err(refused)?, None),
-            };
-            // A key without a size has been deleted in the meantime.
-            let Some(bytes) = bytes else { continue };
-            if !show_part(&row(&bytes.to_string(), &or_none(author), &escaped(&listed.key)))? {
-                return Ok(());
-            }
-        }
-        page = store.page(&range, Some(&last.key)).await.map_err(refused)?;
+    if !table.has_header {
+        eprintln!("{}", no_keys(prefix.as_bytes()));
     }
     Ok(())
+}
+
+/// Lists the keys through the sidecar. Returns `false` if it does not have them: a standalone store has no sidecar, and
+/// a miner's sidecar has no copy of the store.
+async fn list_with_authors(location: &Location, prefix: &OsStr, table: &mut Table) -> anyhow::Result<bool> {
+    let is_of_sidecar = location.address()? == location.address_of_sidecar()?;
+    let Some(prefix) = prefix.to_str().filter(|_| is_of_sidecar) else { return Ok(false) };
+    let client = Client::new(Address::Socket(location.socket.clone()), AUTHORS_TIMEOUT);
+    let mut next = Some(String::new());
+    while let Some(start) = next {
+        let response = match client.get("/v1/store/authors", &[("prefix", prefix), ("start", &start)]).await {
+            // If the store refuses too, its error says more.
+            Err(_) if start.is_empty() => return Ok(false),
+            response => response?,
+        };
+        let page: AuthorsBody = client.decode(&response.bytes)?;
+        for KeyAuthor { key, size, hotkey, .. } in page.keys {
+            table.push(size, hotkey, &BASE64_STANDARD.decode(key)?);
+        }
+        next = if table.print()? { page.next } else { None };
+    }
+    Ok(true)
+}
+
+async fn list_without_authors(location: &Location, prefix: &OsStr, table: &mut Table) -> anyhow::Result<()> {
+    let range = KeyRange::prefix(prefix.as_bytes());
+    let mut store = location.connect().await?;
+    let mut after = None;
+    loop {
+        let mut page = store.page(&range, after.as_deref()).await.map_err(|status| refused(&status))?;
+        for ListedKey { key, size } in &page {
+            table.push(*size, None, key);
+        }
+        after = page.pop().map(|last| last.key);
+        if !table.print()? || after.is_none() {
+            return Ok(());
+        }
+    }
+}
+
+/// The output of `list`. It is printed page by page, with the key last, because both the list and a single key can be
+/// very long.
+#[derive(Default)]
+struct Table {
+    has_header: bool,
+    rows: String,
+}
+
+impl Table {
+    fn push(&mut self, size: usize, author: Option<String>, key: &[u8]) {
+        if !std::mem::replace(&mut self.has_header, true) {
+            self.rows += &row("BYTES", "AUTHOR", "KEY");
+        }
+        self.rows += &row(&size.to_string(), &or_none(author), &escaped(key));
+    }
+
+    /// Prints the new rows. Returns `false` if nobody reads the output any more.
+    fn print(&mut self) -> anyhow::Result<bool> {
+        show_part(&std::mem::take(&mut self.rows))
+    }
 }
 
 pub(super) async fn delete(args: &DeleteArgs) -> anyhow::Result<()> {
     let key = args.key.as_bytes();
     let name = escaped(key);
     let mut store = args.location.connect().await?;
+    let token = args.administrator.token_for(&args.location.address()?);
     if !args.prefix {
-        let deleted = store.delete(&KeyRange::new(key, [])).await.map_err(refused)?;
+        let deleted =
+            store.delete(&KeyRange::new(key, []), token.as_deref()).await.map_err(|status| refused(&status))?;
         ensure!(deleted > 0, "the store has no key `{name}`: add --prefix to delete all keys that start with it");
         return show("Deleted 1 key.\n");
     }
 
     let range = KeyRange::prefix(key);
     if !args.yes {
-        let count = store.count(&range).await.map_err(refused)?;
+        let count = store.count(&range).await.map_err(|status| refused(&status))?;
         if count == 0 {
             return show(&format!("{}\n", no_keys(key)));
         }
         let place = if key.is_empty() { "in the whole store".to_owned() } else { format!("under `{name}`") };
         confirm(&format!("Delete {} {place}?", keys(count)))?;
     }
-    let deleted = store.delete(&range).await.map_err(refused)?;
+    let deleted = store.delete(&range, token.as_deref()).await.map_err(|status| refused(&status))?;
     show(&format!("Deleted {}.\n", keys(deleted)))
 }
 
 impl Location {
+    fn address_of_sidecar(&self) -> anyhow::Result<String> {
+        let socket = std::path::absolute(&self.socket).context("--socket is not a path")?;
+        Ok(format!("unix://{}", store_socket(&socket).display()))
+    }
+
+    fn address(&self) -> anyhow::Result<String> {
+        self.endpoint.clone().map_or_else(|| self.address_of_sidecar(), Ok)
+    }
+
     async fn connect(&self) -> anyhow::Result<KeysClient> {
-        let address = if let Some(endpoint) = &self.endpoint {
-            endpoint.clone()
-        } else {
-            let socket = std::path::absolute(&self.socket).context("--socket is not a path")?;
-            format!("unix://{}", store_socket(&socket).display())
-        };
+        let address = self.address()?;
         KeysClient::connect(&address).await.map_err(|status| {
             anyhow!(
                 "cannot connect to the store at `{address}` ({}): run this command in the pod of a validator or miner \
@@ -142,47 +191,6 @@ fn store_socket(socket: &Path) -> PathBuf {
     }
 }
 
-/// Asks the sidecar who wrote each value. The client becomes `None` once an error shows that the sidecar cannot provide
-/// any authors.
-struct Authors(Option<Client>);
-
-impl Authors {
-    fn new(socket: &Path) -> Self {
-        Self(Some(Client::new(Address::Socket(socket.to_owned()), AUTHOR_TIMEOUT)))
-    }
-
-    /// Returns the size of the listed value and its author, or `None` if the sidecar does not have that value.
-    async fn find(&mut self, listed: &ListedKey) -> Option<(usize, Option<Hotkey>)> {
-        let client = self.0.as_ref()?;
-        let key = std::str::from_utf8(&listed.key).ok()?;
-        let response = match client.get("/v1/store/author", &[("key", key)]).await {
-            Ok(response) => response,
-            Err(error) => {
-                if has_no_authors(&error) {
-                    self.0 = None;
-                }
-                return None;
-            }
-        };
-        let body: AuthorBody = client.decode(&response.bytes).ok()?;
-        if body.revision != listed.revision {
-            return None;
-        }
-        let bytes = BASE64_STANDARD.decode(&body.value).ok()?.len();
-        Some((bytes, body.proof.map(|proof| proof.hotkey)))
-    }
-}
-
-/// Returns whether an error means that no key's author can be looked up. A standalone store has no sidecar, and a
-/// miner's sidecar has no proofs of authorship.
-fn has_no_authors(error: &ClientError) -> bool {
-    match error {
-        ClientError::Connect { .. } | ClientError::Timeout { .. } => true,
-        ClientError::Problem(problem) => problem.kind == "urn:mycelium:no-group",
-        _ => false,
-    }
-}
-
 fn confirm(question: &str) -> anyhow::Result<()> {
     eprint!("{question} [y/N] ");
     let mut answer = String::new();
@@ -192,17 +200,6 @@ fn confirm(question: &str) -> anyhow::Result<()> {
     }
     ensure!(matches!(&*answer.trim().to_lowercase(), "y" | "yes"), "nothing was deleted");
     Ok(())
-}
-
-/// Converts the store's gRPC error into a message. If access was denied, adds the reason from the metadata, which names
-/// the rule.
-#[expect(clippy::needless_pass_by_value, reason = "it is the argument of `map_err`")]
-fn refused(status: Status) -> anyhow::Error {
-    let message = status.message().trim_start_matches("etcdserver: ");
-    match status.metadata().get("reason").and_then(|reason| reason.to_str().ok()) {
-        Some(reason) => anyhow!("{message}: {reason}"),
-        None => anyhow!("{message}"),
-    }
 }
 
 fn row(bytes: &str, author: &str, key: &str) -> String {

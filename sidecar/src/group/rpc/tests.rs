@@ -72,6 +72,7 @@ impl Running {
         let member = Member::new(pair(id).hotkey(), listener.local_addr().unwrap().to_string());
         let (echo, stop) = (Arc::new(Echo::default()), CancellationToken::new());
         let store = Arc::new(Store::new(Settings {
+            administrator_token: None,
             name: "test".into(),
             client_urls: vec![],
             quota_bytes: 0,

@@ -75,6 +75,8 @@ async fn panic_is_reported_as_the_problem_of_the_group_and_the_member_starts_aga
     let (data_dir, socket) = (folder.path().to_owned(), folder.path().join("store.sock"));
     let store_socket = socket.clone();
     let parts = GroupParts {
+        trial: watch::channel(Arc::default()).1,
+        administrator_token: None,
         replica: 0,
         settings: tokio::sync::watch::channel(Arc::default()).1,
         key: key.clone(),

@@ -104,7 +104,9 @@ fn built_in_rules_with_bindings_and_denials() {
     check(MEMBER, Write, "/locks/a", "", true);
     check(MEMBER, Write, "other", "", false);
     check(MEMBER, Read, "\0", "\0", true);
-    check(MEMBER, Delete, "\0", "\0", true);
+    check(MEMBER, Delete, "miners/", "miners0", true);
+    check(MEMBER, Delete, "\0", "\0", false);
+    check(MEMBER, Access::Administer, "\0", "\0", true);
     check(FOREIGN_VALIDATOR, Write, "validators/$4/1", "", true);
     check(FOREIGN_VALIDATOR, Delete, "validators/$4/1", "", true);
     for key in ["shared/1", "/locks/a", "miners/$5/1", "validators/$2/1"] {

@@ -17,6 +17,29 @@ impl Keyspace {
             .any(|(_, version)| self.writers.name(version.writer).is_some_and(|name| is_wanted(&name)))
     }
 
+    pub(crate) fn has_keys(&self, range: &KeyRange) -> bool {
+        self.existing(range, 0).next().is_some()
+    }
+
+    /// Returns each distinct `NAME` among the keys that start with `{prefix}NAME/`. Visits one key for each.
+    pub(crate) fn directories(&self, prefix: &'static str) -> impl Iterator<Item = &str> {
+        let (mut start, end) = KeyRange::prefix(prefix).into_parts();
+        std::iter::from_fn(move || {
+            loop {
+                let (key, _) = self.existing(&KeyRange::new(&*start, &*end), 0).next()?;
+                let Some(length) = key[prefix.len()..].iter().position(|byte| *byte == b'/') else {
+                    start = [&**key, &[0]].concat();
+                    continue;
+                };
+                let directory = &key[..=prefix.len() + length];
+                (_, start) = KeyRange::prefix(directory).into_parts();
+                if let Ok(name) = str::from_utf8(&directory[prefix.len()..][..length]) {
+                    return Some(name);
+                }
+            }
+        })
+    }
+
     /// Returns whether a caller owns a lease, or is still listed as a writer although it has no keys.
     pub(crate) fn has_lease_or_unused_number(&self, caller: &str) -> bool {
         let is_unused = self.writers.find(caller) != 0 && self.usage(caller).keys == 0;
@@ -40,6 +63,11 @@ impl Keyspace {
             self.delete_where(ranges, |version| version.writer == writer);
             self.writers.release(caller);
         }
+    }
+
+    /// Deletes the keys in `range`, whoever wrote them.
+    pub(crate) fn delete_all(&mut self, range: KeyRange) {
+        self.delete_where(&[range], |_| true);
     }
 
     /// Deletes the keys in `ranges`. If any of them appears in the history, compacts the whole history, so that the old

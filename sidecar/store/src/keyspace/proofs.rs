@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use sidecar_util::proof::AuthorBody;
 
 use super::{Key, Keyspace};
-use crate::proof::{Content, Digest, Seal, Signer, Step, WIDTH, shared};
+use crate::proof::{Content, Digest, Seal, Signer, Step, VerifiedRoot, WIDTH, shared};
 
 /// One record in the proof section of a snapshot. Records refer to signers and proof steps by index. Each of the two is
 /// numbered from 0, in the order in which its records appear.
@@ -62,7 +62,7 @@ impl Numbers {
         }
         let part = match &step.content {
             Content::Digests(digests, next) => Part::Digests { digests: *digests, next: self.write(next, parts) },
-            Content::Seal(Seal { signer, sequence, rest, signature }) => {
+            Content::Seal(Seal { signer, sequence, rest, signature, .. }) => {
                 let next = number(self.signers.len());
                 let signer = *self.signers.entry(Arc::as_ptr(signer).addr()).or_insert_with(|| {
                     parts.push(Part::Signer(signer.clone()));
@@ -106,7 +106,8 @@ impl Parts {
             Part::Digests { digests, next } => Content::Digests(digests, step(next)?),
             Part::Seal { signer, sequence, rest, signature } => {
                 let signer = self.signers.get(usize::try_from(signer).ok()?)?.clone();
-                Content::Seal(Seal { signer, sequence, rest, signature: signature.try_into().ok()? })
+                let (signature, verified) = (signature.try_into().ok()?, VerifiedRoot::default());
+                Content::Seal(Seal { signer, sequence, rest, signature, verified })
             }
         };
         self.steps.push(Step::new(content, &keyspace.proofs));
@@ -127,7 +128,7 @@ impl Keyspace {
     }
 
     /// Returns each key whose current value has a proof of authorship, together with the first step of that proof.
-    pub(super) fn proven(&self) -> impl Iterator<Item = (Key, Arc<Step>)> {
+    pub(crate) fn proven(&self) -> impl Iterator<Item = (Key, Arc<Step>)> {
         self.keys.iter().filter_map(|(key, history)| Some((key.clone(), history.latest()?.proof.clone()?)))
     }
 }

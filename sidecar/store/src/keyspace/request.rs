@@ -36,6 +36,13 @@ impl Command {
             Self::Compact { .. } | Self::RevokeLease { .. } => false,
         }
     }
+
+    /// Whether the command is one unconditional deletion.
+    pub(crate) fn only_deletes(&self) -> bool {
+        self.transaction().is_some_and(|Transaction { compare, success, failure }| {
+            compare.is_empty() && failure.is_empty() && matches!(success[..], [Operation::Delete(_)])
+        })
+    }
 }
 
 impl From<Operation> for Command {

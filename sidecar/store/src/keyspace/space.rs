@@ -2,7 +2,7 @@
 //! same decisions.
 
 use super::history::Version;
-use super::{Change, KEY_OVERHEAD_BYTES, Keyspace, Usage, VERSION_OVERHEAD_BYTES, key_bytes, wide};
+use super::{Change, KEY_OVERHEAD_BYTES, KeyRange, Keyspace, Usage, VERSION_OVERHEAD_BYTES, key_bytes, wide};
 
 /// Estimated memory of one value's proof of authorship, in bytes. The real amount varies, because values from the same
 /// envelope share proof steps.
@@ -14,7 +14,12 @@ const LEASE_BYTES: u64 = 160;
 impl Usage {
     /// Memory of these keys without their history.
     pub(crate) fn data_bytes(self) -> u64 {
-        self.bytes + self.keys * (KEY_OVERHEAD_BYTES + VERSION_OVERHEAD_BYTES + PROOF_BYTES)
+        self.bytes.saturating_add(self.keys.saturating_mul(KEY_OVERHEAD_BYTES + VERSION_OVERHEAD_BYTES + PROOF_BYTES))
+    }
+
+    /// Memory of a caller that has reached this quota, with as many leases as keys.
+    pub(crate) fn bytes_with_leases(self) -> u64 {
+        self.data_bytes().saturating_add(self.keys.saturating_mul(LEASE_BYTES))
     }
 }
 
@@ -32,6 +37,20 @@ impl Keyspace {
     /// Memory of the current keys and the leases, in bytes.
     pub fn data_bytes(&self) -> u64 {
         Usage { keys: self.existing, bytes: self.current_bytes }.data_bytes() + wide(self.leases.len()) * LEASE_BYTES
+    }
+
+    /// Returns each caller that has written keys, with its usage.
+    pub(crate) fn usages(&self) -> impl Iterator<Item = (&str, Usage)> {
+        self.writers.usages()
+    }
+
+    /// Returns the part of a caller's usage that lies in `range`.
+    pub(crate) fn usage_in(&self, caller: &str, range: &KeyRange) -> Usage {
+        let (writer, mut usage) = (self.writers.find(caller), Usage::default());
+        for (key, version) in self.existing(range, 0).filter(|(_, version)| writer != 0 && version.writer == writer) {
+            usage += Usage::of(key, &version.value);
+        }
+        usage
     }
 
     /// Returns the revision to compact in order to shrink the history to half of `bytes_max`, or as far as possible.

@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use std::ops::AddAssign;
 use std::sync::Arc;
 
+use sidecar_util::access::StoreLimits;
+
 use super::wide;
 
 /// The number that identifies a caller in [`Writers`]. 0 stands for the store itself, which has no limits.
@@ -22,6 +24,15 @@ pub struct Usage {
 impl Usage {
     pub(super) fn of(key: &[u8], value: &[u8]) -> Self {
         Self { keys: 1, bytes: wide(key.len() + value.len()) }
+    }
+
+    /// Returns the quota that these limits give.
+    pub(crate) fn quota(limits: StoreLimits) -> Self {
+        Self { keys: limits.keys.unwrap_or(u64::MAX), bytes: limits.bytes.unwrap_or(u64::MAX) }
+    }
+
+    pub(crate) fn fits_in(self, other: Self) -> bool {
+        self.keys <= other.keys && self.bytes <= other.bytes
     }
 
     pub(crate) fn saturating_sub(self, other: Self) -> Self {
@@ -114,6 +125,10 @@ impl Writers {
 
     pub(super) fn names(&self) -> impl Iterator<Item = &str> {
         self.all.iter().map(|(name, _)| &**name)
+    }
+
+    pub(super) fn usages(&self) -> impl Iterator<Item = (&str, Usage)> {
+        self.all.iter().map(|(name, usage)| (&**name, *usage))
     }
 
     pub(super) fn add(&mut self, writer: Writer, added: Usage) {

@@ -59,6 +59,9 @@ pub struct GroupStatus {
     /// Version of the replicated state. It rises when all members run a release that knows the next one.
     #[serde(default)]
     pub state_version: u16,
+    /// The size in MiB that the store needs in order to reserve every miner's quota; absent if it is large enough.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub size_mib_needed: Option<u64>,
     /// Whether this member can restart now, after `restart` in its settings has requested that. Null unless the voters have several
     /// owners.
     #[serde(default)]

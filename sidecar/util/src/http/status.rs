@@ -81,6 +81,10 @@ pub struct ChainStatus {
     pub error: Option<String>,
     /// Genesis hash of the chain.
     pub genesis_hash: Option<BlockHash>,
+    /// Whether this is a development chain: the Network allows private addresses, and the chain is neither mainnet nor
+    /// testnet. False until the sidecar has connected.
+    #[serde(default)]
+    pub local: bool,
     /// Version of the chain's runtime.
     pub spec_version: Option<u32>,
     /// Block of the last metagraph.

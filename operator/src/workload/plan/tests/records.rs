@@ -40,9 +40,11 @@ fn an_upgrade_from_328bdb4_restarts_no_program() {
         let settled = run.settle(0);
         let found: Vec<_> = settled.lifecycle.history.iter().map(|entry| entry.result).collect();
         assert_eq!((settled.lifecycle.phase, found), (Some(phase), results), "{case}");
-        assert_eq!(kinds(&settled.steps), LASTING, "{case}");
+        let kinds_now = kinds(&settled.steps);
+        assert!(matches!(kinds_now.strip_prefix(&LASTING), Some([] | ["settings"])), "{case}: {kinds_now:?}");
         let with_sidecar = kinds(&plan(&run.workload, &run.observed, &image("example/sidecar:2"), now()).steps);
-        assert!(matches!(with_sidecar[LASTING.len()..], [] | ["restart sidecar"]), "{case}: {with_sidecar:?}");
+        let added = &with_sidecar[LASTING.len()..];
+        assert!(matches!(added, ["settings"] | ["settings", "restart sidecar"]), "{case}: {with_sidecar:?}");
     }
 }
 
