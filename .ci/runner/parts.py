@@ -29,6 +29,7 @@ STEPS: dict[str, Callable[[Step], object]] = {
     "sdk": python.sdk,
     "schemathesis": python.schemathesis,
     "soak": python.soak,
+    "work": python.work,
     "wheels": python.wheels,
     "runner": lambda step: step.pytest(".ci/tests"),
     "judges": lambda step: step.run("e2e/judges/run.py", "--short", "--only", *SHORT_JUDGES),
@@ -84,6 +85,7 @@ LONG = {
     "clients-long": ["conformance-gateway", "subnets", "newest"],
     "python-long": ["python-versions", "system-pythons"],
     "soak": ["soak"],
+    "work": ["work"],
     "endurance": ["endurance-full", "simulate-releases"],
     "wheels": ["wheels"],
     "packages": ["installs", "publish"],
@@ -105,7 +107,7 @@ MINUTES_MAX["soak"] = 120
 # The groups that the workflow long.yml runs. `kind` has a job of its own there, because it cannot run in a container.
 SCHEDULED = {
     "weekly": [*ALL, "upgrade", "backup", "server", "dockerfile-long"],
-    "scenarios": ["cluster-long", "clients-long", "failover-long", "failover-releases"],
+    "scenarios": ["cluster-long", "clients-long", "failover-long", "failover-releases", "work"],
     "simulations": ["simulate-signer", "simulate-fleet", "simulate-lifecycle"],
     "before-tag": ["soak", "endurance", "python-long", "packages", "wheels", "fuzz", "store-long", "simulate-raft"],
 }

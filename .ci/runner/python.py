@@ -76,6 +76,12 @@ def soak(step: Step) -> None:
     step.pytest("python", "-n", "2", *tests, TEST_SOAK_BLOCKS="20000", TEST_EXITS="200", TEST_FORKS="1000")
 
 
+def work(step: Step) -> None:
+    """The long form of the test in which the guide's subnet runs beside cheats and faults."""
+    install(PYTHON, BIN / "wheels", "mycelium-bittensor")
+    step.pytest("python", "tests/test_work_faults.py", TEST_ROUNDS="1000")
+
+
 def sdk(step: Step) -> None:
     """Signatures, keys and guides, with the Bittensor libraries on the other side."""
     vectors = "sidecar/peer/tests/vectors"

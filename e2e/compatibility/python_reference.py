@@ -13,7 +13,7 @@ import sources
 Item = Any
 
 OWN = ["weights", "scores", "metagraph", "subnets", "connection", "wallet", "keypair", "stake", "commitments"]
-OWN += ["", "auth", "aio", "sidecar", "models", "store", "locks", "errors"]
+OWN += ["", "auth", "aio", "sidecar", "models", "store", "locks", "work", "downloads", "errors"]
 FIBER = ["chain.interface", "chain.weights", "chain.metagraph", "chain.fetch_nodes", "chain.post_ip_to_chain"]
 FIBER += ["chain.signatures", "chain.chain_utils", "chain.models", "validator.client", "validator.handshake"]
 FIBER += ["encrypted", "encrypted.validator.client", "encrypted.validator.handshake"]

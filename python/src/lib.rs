@@ -48,6 +48,12 @@ mod _native {
     #[pymodule_export]
     use crate::submission::submit_weights;
 
+    /// Whether an IP address can be reached on the internet.
+    #[pyfunction]
+    fn is_public_ip(ip: std::net::IpAddr) -> bool {
+        sidecar_util::is_public_ip(ip)
+    }
+
     #[pymodule_init]
     fn init(module: &Bound<'_, PyModule>) -> PyResult<()> {
         crate::exit::register(module.py())?;

@@ -35,7 +35,7 @@ use crate::sidecar::duration;
 /// Key, value, revision, revision of the creation, version and lease.
 type EntryFields = (Vec<u8>, Vec<u8>, i64, i64, i64, Option<i64>);
 
-/// The entries that an operation has read, and the number of keys that it has deleted.
+/// The entries that an operation has read, and the number of keys that it has deleted or that its range has.
 type OperationResult = (Vec<EntryFields>, i64);
 
 /// Whether a transaction's conditions were true, the revision of the store, and the result of each operation.
@@ -56,6 +56,10 @@ enum Operation {
         limit: i64,
         revision: i64,
         descending: bool,
+        keys_only: bool,
+        /// Whether to return only the number of keys.
+        #[pyo3(attribute("_count_only"))]
+        count_only: bool,
         /// Whether to sort by the revision of the creation, instead of by key.
         #[pyo3(attribute("_by_age"))]
         by_age: bool,
@@ -206,7 +210,7 @@ fn request(operation: Operation) -> RequestOp {
         Operation::Put { key, value, lease } => {
             Request::RequestPut(PutRequest { key, value, lease, ..PutRequest::default() })
         }
-        Operation::Get { key, end, limit, revision, descending, by_age, created_until } => {
+        Operation::Get { key, end, limit, revision, descending, keys_only, count_only, by_age, created_until } => {
             Request::RequestRange(RangeRequest {
                 key,
                 range_end: end,
@@ -220,6 +224,8 @@ fn request(operation: Operation) -> RequestOp {
                 }
                 .into(),
                 sort_target: if by_age { SortTarget::Create } else { SortTarget::Key }.into(),
+                keys_only,
+                count_only,
                 max_create_revision: created_until,
                 ..RangeRequest::default()
             })
@@ -259,7 +265,7 @@ fn comparison(Condition { key, field, operator, value }: Condition) -> PyResult<
 
 fn result(response: ResponseOp) -> OperationResult {
     match response.response {
-        Some(Response::ResponseRange(read)) => (read.kvs.into_iter().map(entry).collect(), 0),
+        Some(Response::ResponseRange(read)) => (read.kvs.into_iter().map(entry).collect(), read.count),
         Some(Response::ResponseDeleteRange(done)) => (Vec::new(), done.deleted),
         _ => (Vec::new(), 0),
     }

@@ -47,8 +47,7 @@ for heading in ("Results of a query", "Commitments"):
     OUTSIDE = OUTSIDE.replace(section("python.md", heading), "")
 REQUESTS = (DOCS / "requests.md").read_text()
 STORE = section("store.md", "From Python")
-# A validator publishes a job, a miner answers, and the validator scores.
-PUBLISH, ANSWER, SCORE = blocks(section("store.md", "From job to score"))
+WORK_VALIDATOR, WORK_MINER, CLAIM, FIRST_CLAIM = blocks((DOCS / "work.md").read_text())
 ELECTION = (DOCS / "leader-election.md").read_text()
 LEAD, LOCK = blocks(ELECTION)
 DEVCHAIN = (ROOT / "e2e/devchain/README.md").read_text()
@@ -59,7 +58,7 @@ def main() -> None:
     pages = {"readme": README, "outside": OUTSIDE, "inside": INSIDE, "start": START, "requests": REQUESTS}
     pages |= {"scores": SCORES, "store": STORE, "devchain": DEVCHAIN}
     code = {name: blocks(text) for name, text in pages.items()}
-    code |= {"store_validator": [PUBLISH, SCORE], "store_miner": [ANSWER], "lead": [LEAD], "lock": [LOCK]}
+    code |= {"claim": [CLAIM], "first_claim": [FIRST_CLAIM], "lead": [LEAD], "lock": [LOCK]}
     # The SDK is not installed where the types are checked.
     code["devchain"] = [block for block in code["devchain"] if "bittensor" not in block]
     for library in TABLES:

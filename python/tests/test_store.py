@@ -10,17 +10,12 @@ import socket
 import subprocess
 import threading
 from collections.abc import Callable, Iterator
-from datetime import datetime, timedelta, timezone
 from hashlib import sha256
-from ipaddress import ip_address
 from pathlib import Path
 
 import pytest
-from cryptography import x509
-from cryptography.hazmat.primitives import hashes
-from cryptography.hazmat.primitives.asymmetric import ec
-from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
+from certificates import write_certificates
 from mycelium import aio
 from mycelium.errors import ArgumentError, SidecarError, StoreConnectionError, StoreError, StoreTimeoutError
 from mycelium.models import Author, Consensus
@@ -255,25 +250,9 @@ def test_refused_requests_have_the_reason(tmp_path: Path) -> None:
             Store(server.address, user="bob", password="wrong").get("a")  # noqa: S106
 
 
-def _certificates(folder: Path) -> None:
-    """Create a certificate authority, and a certificate for both server and client."""
-    authority, store = (ec.generate_private_key(ec.SECP256R1()) for _ in range(2))
-    now = datetime.now(timezone.utc)
-    for name, key, extension in (
-        ("ca", authority, x509.BasicConstraints(ca=True, path_length=None)),
-        ("cert", store, x509.SubjectAlternativeName([x509.IPAddress(ip_address("127.0.0.1"))])),
-    ):
-        subject, issuer = (x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, text)]) for text in (name, "ca"))
-        number, day = x509.random_serial_number(), timedelta(days=1)
-        builder = x509.CertificateBuilder(issuer, subject, key.public_key(), number, now - day, now + day)
-        certificate = builder.add_extension(extension, critical=True).sign(authority, hashes.SHA256())
-        (folder / f"{name}.pem").write_bytes(certificate.public_bytes(Encoding.PEM))
-    (folder / "key.pem").write_bytes(store.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()))
-
-
 @pytest.mark.etcd
 def test_certificates_protect_the_connection_to_etcd(tmp_path: Path) -> None:
-    _certificates(tmp_path)
+    write_certificates(tmp_path)
     ca_file, cert_file, key_file = (tmp_path / name for name in ("ca.pem", "cert.pem", "key.pem"))
     options = [f"--cert-file={cert_file}", f"--key-file={key_file}", f"--trusted-ca-file={ca_file}"]
     with etcd(tmp_path, "https", *options, "--client-cert-auth") as server:

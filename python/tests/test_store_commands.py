@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from mycelium.errors import StoreError
 from mycelium.store import Put, Store
 from mycelium_devchain.subnet import Member, Subnet
 from processes import DEADLINE_S, program
@@ -21,13 +22,13 @@ def shared_subnet() -> Iterator[Subnet]:
 
 @pytest.fixture
 def members(shared_subnet: Subnet) -> list[Member]:
-    shared_subnet.validators[0].store.delete(prefix="")
+    assert run(shared_subnet.validators[0].socket, "store", "delete", "--prefix", "--yes", "").returncode == 0
     return shared_subnet.members
 
 
 def run(socket: Path, *arguments: str | bytes, answer: str = "") -> "subprocess.CompletedProcess[str]":
     command = [program("MYCELIUM_SIDECAR", "sidecar"), *arguments]
-    environment = {"MYCELIUM_SOCKET": str(socket)}
+    environment = {"MYCELIUM_SOCKET": str(socket), "MYCELIUM_DATA_DIR": str(socket.with_name("data"))}
     return subprocess.run(
         command, env=environment, input=answer, capture_output=True, text=True, timeout=DEADLINE_S, check=False
     )
@@ -48,7 +49,7 @@ def test_list_shows_sizes_and_authors_and_escapes_keys(members: list[Member]) ->
     miner.store.put(own.encode() + b"\xff", "123")
     assert rows(run(validator.socket, "store", "list")) == [
         ["0", miner.hotkey, own + r"\u{1b}[2J\n\u{202e}"],
-        ["3", "-", own + r"\xff"],
+        ["3", miner.hotkey, own + r"\xff"],
         ["5", validator.hotkey, "shared/größe & mehr"],
     ]
     assert rows(run(miner.socket, "store", "list", "shared/")) == [["5", "-", "shared/größe & mehr"]]
@@ -71,12 +72,12 @@ def test_closed_pipe_ends_a_command_quietly(members: list[Member], arguments: li
 
 
 def test_list_continues_over_several_pages(tmp_path: Path) -> None:
-    keys = [f"a/{number:03}" for number in range(600)]
+    keys = [f"a/{number:04}" for number in range(1200)]
     with store_in_memory(tmp_path) as server:
         for first in range(0, len(keys), 100):
-            Store(server.address).transaction(then=[Put(key, "") for key in keys[first : first + 100]])
+            Store(server.address).transaction(then=[Put(key, bytes(5000)) for key in keys[first : first + 100]])
         listed = rows(run(Path("/missing/sidecar.sock"), "store", "list", "a/", "--endpoint", server.address))
-    assert listed == [["0", "-", key] for key in keys]
+    assert listed == [["5000", "-", key] for key in keys]
     failed = run(tmp_path / "sidecar.sock", "store", "list")
     assert (failed.returncode, f"cannot connect to the store at `{server.address}`" in failed.stderr) == (1, True)
 
@@ -106,6 +107,43 @@ def test_commands_obey_the_roles(members: list[Member]) -> None:
         assert (denied.returncode, denied.stdout) == (1, "")
         assert "permission denied" in denied.stderr
     assert len(validator.store.range("")) == 2
+
+
+def test_only_an_administrator_removes_the_keys_of_another_validator(members, tmp_path):
+    validator, miner = members
+    key = f"validators/{validator.hotkey}/scores"
+    validator.store.put(key, "old")
+    backup = tmp_path / "backup"
+    endpoint = f"--endpoint=unix://{validator.directory}/store.sock"
+    with backup.open("wb") as file:
+        subprocess.run([program("MYCELIUM_SIDECAR", "sidecar"), "snapshot", "save", endpoint], stdout=file, check=True)
+    validator.store.put(key, "new")
+
+    with pytest.raises(StoreError, match="only an administrator"):
+        validator.store.delete(prefix="validators/")
+    (tmp_path / "store-token").write_text("0" * 32)
+    commands = [["store", "delete", "--prefix", "--yes", ""], ["snapshot", "restore", endpoint, "--replace", backup]]
+    for command in commands:
+        assert "only an administrator" in run(validator.socket, *command, f"--data-dir={tmp_path}").stderr
+    assert run(miner.socket, *commands[0], f"--data-dir={validator.directory}/data").returncode == 1
+    assert validator.store.get(key) == b"new"
+    for command, value in zip(commands, (None, b"old"), strict=True):
+        assert run(validator.socket, *command).returncode == 0
+        assert validator.store.get(key) == value
+
+
+def test_prefix_is_counted_and_listed_with_its_authors(members):
+    validator, miner = members
+    keys = [f"shared/{'x' * 1000}"[: 500 + number % 2] + f"{number:04}" for number in range(2000)]
+    for first in range(0, len(keys), 100):
+        validator.store.transaction(then=[Put(key, "12") for key in keys[first : first + 100]])
+    revision = miner.store.put(f"miners/{miner.hotkey}/a", "1")
+    assert (miner.store.count("shared/"), validator.store.count("none/")) == (2000, 0)
+    assert {entry.value for entry in miner.store.range("shared/", keys_only=True)} == {b""}
+    first, *others = validator.store.authors("")
+    assert (first.hotkey, first.revision, first.size) == (miner.hotkey, revision, 1)
+    assert [(one.key.decode(), one.hotkey) for one in others] == [(key, validator.hotkey) for key in sorted(keys)]
+    assert len(rows(run(validator.socket, "store", "list"))) == 2001
 
 
 def test_can_i_shows_the_usage_only_where_it_is_known(members: list[Member]) -> None:

@@ -13,6 +13,7 @@ if TYPE_CHECKING:
     from mycelium import chain as chain
     from mycelium import commitments as commitments
     from mycelium import connection as connection
+    from mycelium import downloads as downloads
     from mycelium import encrypted as encrypted
     from mycelium import errors as errors
     from mycelium import locks as locks
@@ -25,6 +26,7 @@ if TYPE_CHECKING:
     from mycelium import subnets as subnets
     from mycelium import wallet as wallet
     from mycelium import weights as weights
+    from mycelium import work as work
     from mycelium.connection import SubstrateInterface
     from mycelium.keypair import Keypair
     from mycelium.validator.validator_client import ValidatorClient

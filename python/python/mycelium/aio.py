@@ -23,7 +23,7 @@ from mycelium.chain.models import Node
 from mycelium.connection import Block, ChainValue, SubstrateInterface
 from mycelium.errors import StoreError
 from mycelium.keypair import KeypairLike, Wallet
-from mycelium.models import Access, Author, Metagraph
+from mycelium.models import Access, Author, KeyAuthor, Metagraph
 from mycelium.store import _LOCK_TTL, _TIMEOUT
 from mycelium.weights import WeightsReceipt
 
@@ -370,7 +370,7 @@ class Store:
         """Return a key with its value, revisions and lease."""
         return await call(self.blocking.entry, key, revision=revision)
 
-    async def range(
+    async def range(  # noqa: PLR0913
         self,
         prefix: bytes | str,
         *,
@@ -378,10 +378,15 @@ class Store:
         limit: int | None = None,
         revision: int | None = None,
         descending: bool = False,
+        keys_only: bool = False,
     ) -> store.Entries:
         """Return all entries whose keys start with `prefix`."""
-        options = {"limit": limit, "revision": revision}
-        return await call(self.blocking.range, prefix, start=start, descending=descending, **options)
+        read = partial(self.blocking.range, descending=descending, keys_only=keys_only)
+        return await call(read, prefix, start=start, limit=limit, revision=revision)
+
+    async def count(self, prefix: bytes | str, *, revision: int | None = None) -> int:
+        """Return the number of keys that start with `prefix`."""
+        return await call(self.blocking.count, prefix, revision=revision)
 
     async def put(
         self, key: bytes | str, value: bytes | bytearray | memoryview | str, *, lease: SupportsIndex | None = None
@@ -458,6 +463,10 @@ class Store:
     async def author(self, key: bytes | str) -> Author:
         """Return the current value of a key, with a proof of who has written it."""
         return await call(self.blocking.author, key)
+
+    async def authors(self, prefix: bytes | str) -> list[KeyAuthor]:
+        """Return each key that starts with `prefix`, with the verified author of its current value."""
+        return await call(self.blocking.authors, prefix)
 
     async def _wait_for_watches(self) -> None:
         """Wait until the new watches have started, so that they see the next change."""

@@ -201,6 +201,13 @@ class LeadershipLostError(LockLostError):
     """A change through a `Leader` had no effect, because this process no longer leads."""
 
 
+class DownloadError(MyceliumError):
+    """A miner's link does not lead to the file that it describes."""
+
+    reason: str | None = None
+    """`invalid_link`, `too_large`, `private_address`, `timeout`, `unavailable` or `mismatch`."""
+
+
 class ScoresError(MyceliumError):
     """A score table cannot be read or saved. What was saved before stays as it is."""
 

@@ -32,6 +32,7 @@ __all__ = [
     "GroupStatus",
     "Hyperparameters",
     "Identities",
+    "KeyAuthor",
     "MatrixRow",
     "MatrixValue",
     "MechanismStatus",
@@ -158,6 +159,8 @@ class ChainStatus(_Response):
     block: int | None
     # Age of the last metagraph, in seconds.
     age_s: int | None
+    # Whether this is a development chain: the Network allows private addresses, and it is neither mainnet nor testnet.
+    local: bool = False
 
 
 class RegistryStatus(_Response):
@@ -540,6 +543,18 @@ class Author(_Response):
             return self.proof.hotkey if self.proof and self.proof._holds(self.key, self.value) else None
         except ValueError:
             return None
+
+
+class KeyAuthor(_Response):
+    """Who has written the current value of a key in the store. The sidecar has verified the proof."""
+
+    key: _Base64
+    # Revision of the last change of the key.
+    revision: int
+    # Size of the value, in bytes.
+    size: int
+    # `None` if the value has no valid proof.
+    hotkey: str | None
 
 
 class MatrixValue(_Response):

@@ -30,6 +30,7 @@ from mycelium.models import (
     Event,
     Hyperparameters,
     Identities,
+    KeyAuthor,
     Metagraph,
     NewBlock,
     RawMatrix,
@@ -83,6 +84,11 @@ class _Validators(_Response):
 
 class _Nodes(_Response):
     nodes: list[RegisteredNode]
+
+
+class _AuthorsPage(_Response):
+    keys: list[KeyAuthor]
+    next: str | None
 
 
 class _Submissions(_Response):
@@ -343,6 +349,16 @@ class Sidecar:
     def author(self, key: bytes | str) -> Author:
         """Return the current value of a key in the store, with a proof of who has written it."""
         return self._get(Author, "/v1/store/author", key=_store_key("key", key))
+
+    def authors(self, prefix: bytes | str) -> list[KeyAuthor]:
+        """Return each key of the store that starts with `prefix`, with the verified author of its current value."""
+        authors: list[KeyAuthor] = []
+        start: str | None = ""
+        while start is not None:
+            page = self._get(_AuthorsPage, "/v1/store/authors", prefix=_store_key("prefix", prefix), start=start)
+            authors += page.keys
+            start = page.next
+        return authors
 
     def submission(self, idempotency_key: str) -> Submission:
         """Return the result of a submission of the last 48 hours."""

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, Literal, NamedTuple, SupportsIndex
 from mycelium import _arguments, _pod
 from mycelium._native import StoreClient, StoreLease, StoreWatch
 from mycelium.errors import ArgumentError, StoreConnectionError, StoreError
-from mycelium.models import Access, Author
+from mycelium.models import Access, Author, KeyAuthor
 from mycelium.sidecar import Sidecar
 
 if TYPE_CHECKING:
@@ -93,6 +93,7 @@ class Get:
         limit: int | None = None,
         revision: int | None = None,
         descending: bool = False,
+        keys_only: bool = False,
     ) -> None:
         """`start` is the first key of the range to read. The other arguments are those of `Store.range`."""
         self.key, self.end = _range(key, prefix)
@@ -103,6 +104,8 @@ class Get:
         self.limit = 0 if limit is None else _arguments.integer("limit", limit, _NUMBER_MAX, 1)
         self.revision = 0 if revision is None else _arguments.integer("revision", revision, _NUMBER_MAX, 1)
         self.descending = bool(descending)
+        self.keys_only = bool(keys_only)
+        self._count_only = False
         # Only locks order their keys by age.
         self._by_age = False
         self._created_until = 0
@@ -258,7 +261,7 @@ class Store:
         """Return a key with its value, revisions and lease."""
         return next(iter(self._read(Get(key, revision=revision))), None)
 
-    def range(
+    def range(  # noqa: PLR0913
         self,
         prefix: bytes | str,
         *,
@@ -266,16 +269,26 @@ class Store:
         limit: int | None = None,
         revision: int | None = None,
         descending: bool = False,
+        keys_only: bool = False,
     ) -> Entries:
         """Return all entries whose keys start with `prefix`, sorted by key, now or at a `revision`.
 
         `start` is the first key to return, and `limit` the maximum number of entries. To continue after the last entry,
-        pass `start=entries[-1].key + bytes(1)`.
+        pass `start=entries[-1].key + bytes(1)`. With `keys_only`, every value is empty.
 
         A result that is too large for one response is read in pages, all at the same revision. The store's `timeout`
         then applies to each page.
         """
-        return self._read_all(Get(prefix=prefix, start=start, limit=limit, revision=revision, descending=descending))
+        return self._read_all(
+            Get(prefix=prefix, start=start, limit=limit, revision=revision, descending=descending, keys_only=keys_only)
+        )
+
+    def count(self, prefix: bytes | str, *, revision: int | None = None) -> int:
+        """Return the number of keys that start with `prefix`, now or at a `revision`, without reading them."""
+        operation = Get(prefix=prefix, revision=revision)
+        operation._count_only = True
+        _, _, ((_, count),) = self._client.execute([], [operation], [])
+        return count
 
     def put(
         self, key: bytes | str, value: bytes | bytearray | memoryview | str, *, lease: SupportsIndex | None = None
@@ -379,6 +392,13 @@ class Store:
     def author(self, key: bytes | str) -> Author:
         """Return the current value of a key, with a proof of who has written it."""
         return self._sidecar().author(key)
+
+    def authors(self, prefix: bytes | str) -> list[KeyAuthor]:
+        """Return each key that starts with `prefix`, with the verified author of its current value.
+
+        A key can change between two calls, so an author belongs to an `Entry` only if both have the same `revision`.
+        """
+        return self._sidecar().authors(prefix)
 
     def _sidecar(self) -> Sidecar:
         if self._is_of_pod:
