@@ -323,7 +323,7 @@ check: $(DENY) $(GO) $(HELM) $(SHELLCHECK) $(VENV)/.test ## Run the quick checks
 	@cd operator/plugin/src && $(VENV)/bin/mypy --strict migrate/prepare/load_check.py migrate/adopt/pm2/packages.py
 	@cd sidecar/hook && $(VENV)/bin/mypy --strict src probe.py
 	@cd e2e/subnet && $(VENV)/bin/mypy *.py && $(VENV)/bin/mypy v11
-	@MYPYPATH=e2e/subnet/tests:e2e/devchain/python:python/python $(VENV)/bin/mypy --strict --follow-imports=silent e2e/subnet/tests/world.py e2e/beacon.py e2e/demo.py e2e/demo_jobs.py
+	@MYPYPATH=e2e/subnet/tests:e2e/devchain/python:python/python $(VENV)/bin/mypy --strict --follow-imports=silent e2e/subnet/tests/world.py e2e/beacon.py e2e/demo.py
 	@cd e2e/endurance && $(VENV)/bin/mypy
 	@cd e2e/benches/sidecar && MYPYPATH=../../subnet/tests:../../devchain/python $(VENV)/bin/mypy --strict doctor.py health.py hook.py fleet.py faults.py stray.py validators.py
 	@cd e2e/benches/sidecar && $(VENV)/bin/mypy --strict --ignore-missing-imports validator.py

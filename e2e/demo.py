@@ -23,6 +23,7 @@ from pathlib import Path
 from world import MINER_IP, SIDECAR, Node, World, free_port, python, received_signals, until
 
 from mycelium.errors import MyceliumError, StoreError
+from mycelium.scores import ScoreTable
 from mycelium_devchain import DevchainError
 from mycelium_devchain.subnet import Member, Subnet
 
@@ -33,8 +34,10 @@ TEMPO = 20
 TIERS = {"gold": 40_000, "silver": 10_000, "bronze": 1_000}
 # The first validator creates the group. It has the least stake, so that the others have to elect a better leader.
 STAKES = (5_000, 20_000, 50_000)
-JOBS_PROGRAM = Path(__file__).with_name("demo_jobs.py")
-FIRST_JOB = "shared/jobs/1"
+# The subnet of the guide `docs/work.md`, and the keys that it writes.
+EXAMPLES = Path(__file__).parents[1] / "python/examples"
+ROUND = "shared/rounds/expand"
+SCORES = "shared/scores"
 STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 STARTED = time.monotonic()
 
@@ -135,12 +138,12 @@ def denial(request: Callable[[], object]) -> str:
     raise DemoError("the store allowed a request that it should deny")
 
 
-def read(member: Member, key: str, expected: str) -> str:
-    """Read a key through a member's sidecar, and check its value."""
-    value = (member.store.get(key) or b"").decode()
-    if value != expected:
-        raise DemoError(f"{member.name} read {value!r} from {key} instead of {expected!r}")
-    return value
+def read_score(validator: Member, miner: Member) -> float:
+    """Read a miner's score through a validator's sidecar, and check that all its results were correct."""
+    score = ScoreTable(store=validator.store, key=SCORES).get(miner.hotkey)
+    if score != 1:
+        raise DemoError(f"{validator.name} read the score {score} for {miner.name} instead of 1.0")
+    return 1.0
 
 
 def show_leader(subnet: Subnet, expected: Member) -> None:
@@ -151,18 +154,18 @@ def show_leader(subnet: Subnet, expected: Member) -> None:
     show(f"{expected.name} ({tier}) is the leader in Raft term {consensus.term}")
 
 
-def wait_for_job(author: Member, after: int) -> int:
-    """Return the number of the first job after this one that a validator's code hands out."""
+def wait_for_round(leader: Member) -> int:
+    """Return the number of the next round that is finished by a validator's code."""
 
     def find() -> int | None:
-        # Requests fail while the group has no leader.
+        # Requests fail while the group has no leader, and before the first round.
         with suppress(MyceliumError):
-            for number in range(after + 1, int(author.store.get("shared/last-job") or 0) + 1):
-                if author.store.author(f"shared/jobs/{number}").hotkey == author.hotkey:
-                    return number
+            record = leader.store.author(ROUND)
+            if record.hotkey == leader.hotkey and (found := json.loads(record.value))["phase"] == "finished":
+                return int(found["number"])
         return None
 
-    return until(f"a job from {author.name}", find)
+    return until(f"a round of {leader.name}", find)
 
 
 def show_group(subnet: Subnet) -> None:
@@ -176,35 +179,34 @@ def show_group(subnet: Subnet) -> None:
         show(f"{names[ranked.hotkey]} has {ranked.stake:.0f} alpha and the tier {ranked.tier}")
     show_leader(subnet, gold)
 
-    stage("All three run the same code. Only the leader's code hands out jobs, through the replicated store")
-    programs = [validator.run(JOBS_PROGRAM) for validator in (gold, silver, bronze)]
-    number = wait_for_job(gold, after=0)
-    show(f"{gold.name} hands out job {number}")
-    job_key, answer_key = f"shared/jobs/{number}", f"miners/{miner.hotkey}/answer"
-    job = read(miner, job_key, f"square {number}")
-    show(f"{miner.name} reads the job '{job}'")
-    miner.store.put(answer_key, str(int(job.removeprefix("square ")) ** 2))
-    answer = read(gold, answer_key, str(number**2))
-    show(f"{gold.name} reads the answer '{answer}', signed by {names[gold.store.author(answer_key).hotkey]}")
+    stage("All three run the same code. Only the leader's code hands out tasks, through the replicated store")
+    programs = [miner.run(EXAMPLES / "work_miner.py", PORT=miner.port)]
+    programs += [validator.run(EXAMPLES / "work_validator.py", PAUSE_S=1) for validator in (gold, silver, bronze)]
+    number = wait_for_round(gold)
+    task, answer = (gold.store.author(f"{prefix}/{miner.hotkey}/expand") for prefix in ("inbox", "miners"))
+    show(f"round {number}: the inbox of {miner.name} has a private task, signed by {names[task.hotkey]}")
+    size = json.loads(answer.value.partition(b"\n")[2])["size"]
+    show(f"the answer is a link to {size} bytes, signed by {names[answer.hotkey]}")
+    show(f"{gold.name} downloads and checks the result, and gives the score {read_score(gold, miner)}")
     role = denial(lambda: miner.store.put(f"validators/{gold.hotkey}/scores", "1.0"))
     show(f"{miner.name} tries to write the scores of {gold.name}: denied for the role {role}")
 
     stage(f"A validator's stake falls below the minimum of {subnet.minimum_stake} alpha")
-    show(f"{bronze.name} can still read the answer '{read(bronze, answer_key, answer)}'")
+    show(f"{bronze.name} can still read the score {read_score(bronze, miner)}")
     bronze.set_stake(500)
     show(f"{bronze.name} unstakes, and the chain shows {subnet.chain.neurons()[bronze.uid].stake:.0f} alpha")
-    role = denial(lambda: bronze.store.get(answer_key))
-    show(f"{bronze.name} tries to read the answer again: denied for the role {role}")
+    role = denial(lambda: bronze.store.get(SCORES))
+    show(f"{bronze.name} tries to read the score again: denied for the role {role}")
 
     stage(f"The leader, {gold.name}, is killed")
     gold.stop()
     show_leader(subnet, silver)
-    kept = f"the job '{read(silver, job_key, job)}' and the answer '{read(silver, answer_key, answer)}'"
-    show(f"the store still has {kept}")
-    first = wait_for_job(silver, after=number)
-    if silver.store.author(f"shared/jobs/{first - 1}").hotkey != gold.hotkey:
-        raise DemoError(f"{silver.name} has not continued after the last job of {gold.name}")
-    show(f"the last job of {gold.name} was {first - 1}, and the code of {silver.name} continues with job {first}")
+    last = json.loads(silver.store.get(ROUND) or "{}")["number"]
+    show(f"the store still has round {last} and the score {read_score(silver, miner)}")
+    first = wait_for_round(silver)
+    if first not in (last, last + 1):
+        raise DemoError(f"{silver.name} has continued with round {first} after round {last}")
+    show(f"the code of {silver.name} continues with round {first}")
     for program in programs:
         program.stop()
 
@@ -216,8 +218,8 @@ def keep_running(world: World, subnet: Subnet) -> None:
     commands: dict[str, list[object]] = {
         "Check the health of a hotkey": ["subnets", "--hotkey", world.validator.address, "--endpoint", world.endpoint],
         "See who leads, and why": ["consensus", "--socket", silver.socket],
-        "Ask why the miner may read the job": ["can-i", "read", FIRST_JOB, "--socket", subnet.miners[0].socket],
-        "Verify who wrote the job": ["author", FIRST_JOB, "--socket", silver.socket],
+        "Ask why the miner may read the scores": ["can-i", "read", SCORES, "--socket", subnet.miners[0].socket],
+        "Verify who wrote the scores": ["author", SCORES, "--socket", silver.socket],
     }
     stage(f"{gold.name} has restarted, and everything keeps running. Try these commands in another terminal")
     for purpose, arguments in commands.items():

@@ -106,5 +106,5 @@ def test_kept_demo_prints_commands_that_work(directory):
     assert "VTRUST" in health
     assert "silver" in consensus
     assert "shared/" in can_i
-    assert "shared/jobs/1" in author
+    assert "shared/scores" in author
     assert "Done" in demo.finish(0)
