@@ -423,6 +423,7 @@ def test_examples_of_the_documentation(
         "True",
         "True",
         ALICE,
+        str({b"shared/jobs/1": ALICE, b"shared/jobs/2": ALICE}),
     ]
 
 
