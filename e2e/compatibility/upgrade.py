@@ -407,8 +407,12 @@ def test_validators_that_the_last_release_held_wait_for_their_commands(earlier: 
 @pytest.mark.usefixtures("_empty_cluster")
 def test_lone_validator_has_its_store_after_a_failed_trial_of_the_new_sidecar(earlier: Path) -> None:
     earlier_tag = install(earlier, earlier / "target")
-    pause = "while os.path.exists('/scores/idle'): time.sleep(1)"
-    program = VALIDATOR.replace("with contextlib", f"{pause}\n    with contextlib")
+    # While the file exists, the program sets no weights through the new sidecar, whose status has the field `local`.
+    check = """connection.request("GET", "/v1/status")
+        if b'"local":' in connection.getresponse().read() and os.path.exists("/scores/idle"):
+            raise OSError
+        """
+    program = VALIDATOR.replace("connection.request", f"{check}connection.request")
     main = {"name": "main", "image": "localhost/mycelium/example:dev", "args": ["-c", program]}
     template = {"spec": {"containers": [main], "terminationGracePeriodSeconds": 1}}
     spec = {"hotkeySecretRef": {"name": "hotkey"}, "state": {"path": "/scores"}, "template": template}
