@@ -57,10 +57,11 @@ fn large_response_of_a_registry_is_a_problem_of_its_node_only() -> Result<()> {
                 ensure!(node["status"]["observedGeneration"] == node["metadata"]["generation"], "not seen yet");
                 let (status, reason, message) = condition_of(&node, "ImageCurrent")?;
                 let is_refused = reason == "RegistryUnreachable" && message.contains(&format!("larger than {mib} MiB"));
-                ensure!(
-                    if fits { status != "Unknown" && !reason.starts_with("Registry") } else { is_refused },
-                    "{reason}: {message}"
-                );
+                let is_read = match part {
+                    "tags" => message.contains("more than 100000 tags"),
+                    _ => status != "Unknown" && !reason.starts_with("Registry"),
+                };
+                ensure!(if fits { is_read } else { is_refused }, "{reason}: {message}");
                 Ok(())
             })?;
         }

@@ -26,6 +26,9 @@ use crate::model::feed::{Feed, FeedProblem, Protocol, Ranking, Release, Selector
 const PAGE: usize = 1000;
 /// Maximum number of tag pages that are requested for one repository.
 const PAGES_MAX: usize = 100;
+/// Maximum number of tags, on however many pages. One page could have millions, which take a minute to rank on a busy
+/// server.
+const TAGS_MAX: usize = PAGE * PAGES_MAX;
 /// Size limit for a page of tags. Some registries send all tags at once, with details of each image.
 const PAGE_MIB_MAX: usize = 16;
 /// Size limit for tokens, manifests and indexes, which are normally a few kilobytes.
@@ -85,12 +88,13 @@ struct PageSummary<'a> {
 }
 
 impl<'a> PageSummary<'a> {
-    /// Adds a JSON list of tags to `ranking`. The list can have millions of entries, so this periodically yields to
+    /// Adds a JSON list of tags to `ranking`. It stops once it has exceeded [`TAGS_MAX`], and periodically yields to
     /// other tasks.
     async fn scan(raw_tags: &'a str, ranking: &mut Ranking<'_>) -> Self {
         let mut page = Self::default();
         // Splitting at quotes works because a tag contains neither quotes nor backslashes.
-        for tag in raw_tags.split('"').skip(1).step_by(2).filter(|tag| tag.len() <= NAME_BYTES_MAX) {
+        let tags = raw_tags.split('"').skip(1).step_by(2).filter(|tag| tag.len() <= NAME_BYTES_MAX);
+        for tag in tags.take(TAGS_MAX + 1) {
             page.count += 1;
             page.last = Some(tag);
             if page.count % PAGE == 0 {
@@ -212,12 +216,17 @@ impl<'a> Repository<'a> {
         let first = first.map_err(|_| unreachable(feed, "its name is invalid"))?;
         let mut url = first.clone();
         let mut ranking = Ranking::new(versions);
+        let mut tags = 0;
         for _ in 0..PAGES_MAX {
             let response = self.send(self.client.get(url.clone()), None).await?;
             let next = next_query(&response);
             let body = self.read(response, "page of tags", PAGE_MIB_MAX).await?;
             let raw_tags = self.parse::<TagPage<'_>>(&body)?.tags.map_or("", RawValue::get);
             let page = PageSummary::scan(raw_tags, &mut ranking).await;
+            tags += page.count;
+            if tags > TAGS_MAX {
+                break;
+            }
 
             // Use only the link's query, which can contain an opaque token, so that the credentials are never sent to
             // another address.
@@ -235,8 +244,10 @@ impl<'a> Repository<'a> {
             }
             url = following;
         }
-        let message =
-            format!("`{}` has more than {PAGES_MAX} pages of tags: follow a tag with updates.tag", feed.name());
+        let message = format!(
+            "`{}` has more than {TAGS_MAX} tags or {PAGES_MAX} pages of tags: follow a tag with updates.tag",
+            feed.name()
+        );
         Err(FeedProblem { reason: reason::IMAGE_NOT_FOUND, message })
     }
 }

@@ -37,6 +37,8 @@ fn respond(path: &str, last: Option<&String>) -> Response<String> {
         ["unpaged" | "unlinked", "tags", _] => page(TAGS.into()),
         ["names", "tags", _] => page(vec!["latest", "12"]),
         ["prefixed", "tags", _] => page(vec!["latest", "release-1.2.0"]),
+        ["most", "tags", _] => page([vec![""; TAGS_MAX - 1], vec!["2.0.0"]].concat()),
+        ["too-many", "tags", _] => page([vec![""; TAGS_MAX], vec!["2.0.0"]].concat()),
         ["endless", "tags", _] => linked(Vec::new(), "more"),
         [_, "manifests", tag] if TAGS.contains(&tag) => {
             let digest = format!("sha256:{}", "1".repeat(64));
@@ -70,6 +72,8 @@ async fn each_answer_of_a_registry_gives_a_release_or_a_cause() {
         ("paged", "^3", "ImageNotFound", "the highest is `2.0.0`"),
         ("names", "^1", "ImageNotFound", "is a version such as"),
         ("prefixed", "^1", "ImageNotFound", "the tag `release-1.2.0` looks like a newer version"),
+        ("most", "*", "2.0.0", ""),
+        ("too-many", "*", "ImageNotFound", "more than 100000 tags"),
         ("endless", "^1", "ImageNotFound", "100 pages"),
         ("missing", "^1", "ImageNotFound", "no repository"),
         ("limited", "latest", "RegistryRateLimited", "updates.intervalSeconds"),
