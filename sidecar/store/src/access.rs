@@ -14,21 +14,19 @@
 //!
 //! A request needs permission for every key that it names, so a range that contains a denied key is denied as a whole.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod explanation;
+mod observation;
+
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use sidecar_util::access::{
-    Binding, Decision, Denial, Grantee, KeyPrefix, LimitRule, StoreAccess, StoreLimits, StoreRole,
-};
-use sidecar_util::{Hotkey, Tao, Uid};
+use sidecar_util::access::{Binding, Denial, Grantee, KeyPrefix, LimitRule, StoreLimits, StoreRole};
+use sidecar_util::{Tao, Uid};
 
+pub use self::observation::{Observation, ObservedNeuron, next};
 use crate::keyspace::{Command, Compare, KeyRange, Operation, Transaction};
 use crate::{ReplicatedState, VERSION};
-
-/// Maximum number of blocks by which an observation can lag behind the access table. A larger gap means that the chain
-/// has restarted from genesis.
-const BLOCKS_UNTIL_RESET: u64 = 720;
 
 /// What a request does with a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -41,16 +39,6 @@ pub enum Access {
     /// Like [`Self::Delete`], but the Network's own validators may also touch other validators' data. That is for an
     /// administrator, and for requests that cover all keys without removing a current value.
     Administer,
-}
-
-impl Access {
-    fn name(self) -> &'static str {
-        match self {
-            Self::Read => "read",
-            Self::Write => "write",
-            Self::Delete | Self::Administer => "delete",
-        }
-    }
 }
 
 /// All callers with their roles, and all rules.
@@ -84,33 +72,6 @@ pub struct Standing {
     pub uid: Option<Uid>,
     /// Total stake when the table was made.
     pub stake: Tao,
-}
-
-/// The input from which the callers' roles are derived: the neurons at one finalised block, and the Network's settings.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Observation {
-    /// Number of the block. 0 if no block has been read.
-    pub block: u64,
-    /// All neurons of the subnet.
-    pub neurons: Vec<ObservedNeuron>,
-    /// Validators of the Network.
-    pub members: BTreeSet<Hotkey>,
-    /// Stake that a validator needs.
-    pub minimum_stake: Tao,
-    /// Settings of the Network.
-    pub access: StoreAccess,
-    /// Id of the group, which `sidecar-consensus` sets.
-    pub group: String,
-}
-
-/// The metagraph data of one neuron that determines its role in the store.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[expect(missing_docs, reason = "the names are those of the metagraph")]
-pub struct ObservedNeuron {
-    pub hotkey: Hotkey,
-    pub uid: Uid,
-    pub stake: Tao,
-    pub validator_permit: bool,
 }
 
 /// Key prefixes that all trusted validators may write.
@@ -162,64 +123,6 @@ pub fn built_in_limits() -> Vec<LimitRule> {
         limits(StoreRole::Miner, 100, 64, 50),
         limits(StoreRole::Observer, 100, 64, 50),
     ]
-}
-
-/// Derives the table that follows `previous`. Returns `None` if no role or rule has changed. If the observation has an
-/// older block or no block, its rules are applied to the neurons of `previous`.
-pub fn next(previous: Option<&AccessTable>, observation: &Observation) -> Option<AccessTable> {
-    let is_newer = |table: &&AccessTable| {
-        let block = observation.block;
-        let has_restarted = block > 0 && block.saturating_add(BLOCKS_UNTIL_RESET) < table.block;
-        block < table.block && !has_restarted
-    };
-    let last = previous.filter(is_newer).map(|table| table.with_settings(observation));
-    let Observation { block, neurons, members, minimum_stake, access, group } = last.as_ref().unwrap_or(observation);
-    let mut callers: BTreeMap<String, Standing> = neurons
-        .iter()
-        .map(|neuron| {
-            let role = role(neuron, members.contains(&neuron.hotkey), *minimum_stake);
-            (neuron.hotkey.to_string(), Standing { role, uid: Some(neuron.uid), stake: neuron.stake })
-        })
-        .collect();
-    for owner in &access.owners {
-        let unregistered = Standing { role: StoreRole::Owner, uid: None, stake: Tao::default() };
-        callers.entry(owner.to_string()).or_insert(unregistered).role = StoreRole::Owner;
-    }
-    let is_validator = |name: &String| callers.get(name).is_some_and(|standing| standing.role == StoreRole::Validator);
-    let own = members.iter().map(Hotkey::to_string).filter(is_validator);
-    let own = own.map(|name| binding(Grantee::Caller(name), &[""], &COMMON));
-    let checkpoints = binding(Grantee::Role(StoreRole::Validator), &[], &[CHECKPOINTS]);
-    let built_in = own.chain(of_roles()).chain([checkpoints]);
-    let bindings = built_in.chain(access.bindings_for(members).iter().map(without_invalid_prefixes)).collect();
-    let limits = access.limits.iter().cloned().chain(built_in_limits()).collect();
-    let deny = access.deny.clone();
-    let table = AccessTable {
-        block: *block,
-        group: Some(group.clone()),
-        minimum_stake: *minimum_stake,
-        bindings,
-        deny,
-        limits,
-        callers,
-    };
-    let is_same = |previous: &AccessTable| (previous.block == 0) == (*block == 0) && previous.decides_like(&table);
-    (!previous.is_some_and(is_same)).then_some(table)
-}
-
-fn without_invalid_prefixes(Binding { to, read, write }: &Binding) -> Binding {
-    let valid = |prefixes: &[KeyPrefix]| prefixes.iter().filter(|prefix| prefix.check_uid().is_ok()).cloned().collect();
-    Binding { to: to.clone(), read: valid(read), write: valid(write) }
-}
-
-/// Returns a neuron's role. Without the minimum stake, one of the Network's own validators is an observer and has no
-/// permissions. Any other neuron is then a miner, because miners can have a validator permit too.
-fn role(neuron: &ObservedNeuron, is_member: bool, minimum_stake: Tao) -> StoreRole {
-    let has_stake = neuron.stake >= minimum_stake;
-    match (is_member, neuron.validator_permit) {
-        (true, _) | (_, true) if has_stake => StoreRole::Validator,
-        (true, _) => StoreRole::Observer,
-        (false, _) => StoreRole::Miner,
-    }
 }
 
 /// The rule that allows a request.
@@ -401,23 +304,6 @@ impl AccessTable {
         self.role(caller) == StoreRole::Owner || self.own().any(|name| name == caller)
     }
 
-    /// Combines the settings of an observation with the neurons of this table. The table does not record validator
-    /// permits, so a hotkey that is no longer an owner or a member counts as a miner until the next block. The table's
-    /// minimum stake is kept, because its stakes can be out of date.
-    fn with_settings(&self, observation: &Observation) -> Observation {
-        let neuron = |(name, standing): (&String, &Standing)| {
-            let validator_permit = standing.role == StoreRole::Validator && !self.is_trusted(name);
-            Some(ObservedNeuron {
-                hotkey: name.parse().ok()?,
-                uid: standing.uid?,
-                stake: standing.stake,
-                validator_permit,
-            })
-        };
-        let neurons = self.callers.iter().filter_map(neuron).collect();
-        Observation { block: self.block, neurons, minimum_stake: self.minimum_stake, ..observation.clone() }
-    }
-
     /// Role of a caller.
     pub fn role(&self, caller: &str) -> StoreRole {
         self.subject(caller).role
@@ -457,121 +343,6 @@ impl AccessTable {
     pub fn has_writes(&self, caller: &str) -> bool {
         let subject = self.subject(caller);
         self.bindings.iter().any(|binding| subject.has(binding) && !binding.write.is_empty())
-    }
-
-    /// Returns whether this table and `other` make the same access decisions. Stakes change with every block, so only
-    /// the resulting roles are compared.
-    fn decides_like(&self, other: &Self) -> bool {
-        let Self { block: _, group, minimum_stake, bindings, deny, limits, callers } = self;
-        let roles = |callers: &BTreeMap<String, Standing>| {
-            callers.values().map(|standing| (standing.role, standing.uid)).collect::<Vec<_>>()
-        };
-        (group, minimum_stake, bindings, deny, limits)
-            == (&other.group, &other.minimum_stake, &other.bindings, &other.deny, &other.limits)
-            && callers.keys().eq(other.callers.keys())
-            && roles(callers) == roles(&other.callers)
-    }
-
-    /// Describes a decision of [`Self::judge`].
-    pub fn explain(&self, caller: &str, access: Access, range: &KeyRange) -> Decision {
-        self.describe(self.subject(caller), access, range)
-    }
-
-    fn describe(&self, subject: Subject<'_>, access: Access, range: &KeyRange) -> Decision {
-        let caller = subject.name;
-        let decision = self.decide(subject, access, range);
-        let access = subject.needs(access);
-        let place = if self.block == 0 { "" } else { "store." };
-        let (rule, fix) = match decision {
-            Ok(Permit { access, prefix, is_own: true, .. }) => {
-                let keys = match access {
-                    _ if *prefix != KeyPrefix::default() => format!("`{prefix}`"),
-                    Access::Delete => "all keys except those of other validators".to_owned(),
-                    _ => "all keys".to_owned(),
-                };
-                (format!("the Network's own validators may {} {keys}", access.name()), None)
-            }
-            Ok(Permit { to, access, prefix, .. }) => (format!("`{to}` may {} `{prefix}`", access.name()), None),
-            Err(Refusal::Denied { to, prefix }) => {
-                (format!("`{prefix}` is denied to `{to}`"), Some(format!("remove `{prefix}` from `{place}deny`")))
-            }
-            Err(Refusal::OfOtherValidator) => (
-                "only an administrator, who can read the sidecar's --data-dir, may delete another validator's keys under \
-                 `validators/` or `checkpoints/`"
-                    .to_owned(),
-                Some(
-                    "use a longer prefix, or run `mycelium-sidecar store delete` with the sidecar's --data-dir".into(),
-                ),
-            ),
-            Err(Refusal::NoRule) => {
-                let key = String::from_utf8_lossy(range.first_key());
-                let field = if access == Access::Read { "read" } else { "write" };
-                let binding = format!("add `{{to: {caller}, {field}: [{key}]}}` to `{place}bindings`");
-                let is_enough =
-                    |role: &StoreRole| self.decide(Subject { role: *role, ..subject }, access, range).is_ok();
-                let ways = [StoreRole::Miner, StoreRole::Validator].into_iter().filter(|role| *role > subject.role);
-                let way = ways.filter(is_enough).find_map(|role| self.way_to(role, subject));
-                // The only registered observers are the Network's own validators that lack the minimum stake.
-                let is_poor = subject.role == StoreRole::Observer && subject.uid.is_some();
-                let is_common = COMMON.iter().any(|prefix| KeyRange::prefix(*prefix).covers(range));
-                let as_own = is_poor && (access != Access::Write || is_common);
-                let way = way.or_else(|| self.way_to(StoreRole::Validator, subject).filter(|_| as_own));
-                let fix = way.map_or_else(|| binding.clone(), |way| format!("{way}, or {binding}"));
-                (format!("no rule lets `{}` {} these keys", subject.role, access.name()), Some(fix))
-            }
-        };
-        let allowed = decision.is_ok();
-        let (standing, limits) = (self.standing(caller), self.limits(caller));
-        let caller = caller.to_owned();
-        Decision {
-            allowed,
-            caller,
-            role: subject.role,
-            standing,
-            rule,
-            fix,
-            limits,
-            keys: 0,
-            bytes: 0,
-            usage_known: false,
-        }
-    }
-
-    /// Describes why a caller has its role.
-    fn standing(&self, caller: &str) -> String {
-        let Self { block, minimum_stake, .. } = self;
-        let Some(Standing { role, uid, stake }) = self.callers.get(caller) else {
-            return match block {
-                0 => "unknown caller".to_owned(),
-                _ => format!("not registered on the subnet at block {block}"),
-            };
-        };
-        match (role, uid) {
-            (StoreRole::Owner, _) => "named as owner".to_owned(),
-            (_, None) => "role of the user".to_owned(),
-            (StoreRole::Validator, _) => {
-                let whose = if self.is_trusted(caller) { "the Network" } else { "another owner" };
-                format!("validator of {whose} with stake {stake} at block {block}, and the minimum is {minimum_stake}")
-            }
-            (StoreRole::Miner, _) => format!("registered on the subnet at block {block}"),
-            (StoreRole::Observer, _) => {
-                format!("stake {stake} of the validator was below the minimum of {minimum_stake} at block {block}")
-            }
-        }
-    }
-
-    /// Describes what a caller must do to obtain the higher role `role`. Returns `None` if there is no such advice.
-    fn way_to(&self, role: StoreRole, Subject { uid, role: current, .. }: Subject<'_>) -> Option<String> {
-        let minimum = self.minimum_stake;
-        match (role, uid) {
-            _ if self.block == 0 => Some(format!("give the caller the role `{role}`")),
-            (StoreRole::Miner, None) => Some("register the hotkey on the subnet".to_owned()),
-            (StoreRole::Validator, Some(_)) if current == StoreRole::Observer => {
-                Some(format!("raise the stake of the validator to {minimum}"))
-            }
-            (StoreRole::Validator, _) => Some(format!("get a validator permit, with a stake of at least {minimum}")),
-            _ => None,
-        }
     }
 }
 
@@ -625,12 +396,6 @@ impl ReplicatedState {
         Subject { version: self.version(), ..table.subject(caller) }
     }
 
-    /// Describes whether a caller may access a range. Returns `None` until the group has stored its first table.
-    pub fn decision(&self, caller: &str, access: Access, range: &KeyRange) -> Option<Decision> {
-        let table = self.access.as_ref()?;
-        Some(table.describe(self.subject(table, caller), access, range))
-    }
-
     /// Checks that a caller has permission for all of `uses`. The group checks each command with this function when it
     /// applies the log.
     ///
@@ -650,19 +415,6 @@ impl ReplicatedState {
                 .is_some_and(|lease| lease.owner != Some(caller) && !may(Access::Write, &KeyRange::prefix([]))),
         });
         refused.map_or(Ok(()), Err)
-    }
-
-    /// Describes why [`Self::judge`] has refused an action.
-    pub fn explain(&self, caller: &str, refused: &Use) -> String {
-        let Some(table) = &self.access else { return "the group has not read the chain yet".to_owned() };
-        match refused {
-            Use::Keys { access, range } => {
-                let Decision { standing, rule, .. } = table.describe(self.subject(table, caller), *access, range);
-                format!("{rule} ({standing})")
-            }
-            Use::NewLease => format!("no rule lets `{}` write a key", table.subject(caller).role),
-            Use::Lease(id) => format!("lease {id:x} belongs to another caller"),
-        }
     }
 }
 

@@ -5,6 +5,8 @@ use std::sync::LazyLock;
 
 use proptest::collection::{btree_set, vec};
 use proptest::prelude::*;
+use sidecar_util::Hotkey;
+use sidecar_util::access::StoreAccess;
 
 use super::*;
 use crate::Command as LogCommand;
