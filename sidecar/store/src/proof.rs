@@ -57,10 +57,7 @@ pub fn check(body: &AuthorBody) -> Result<Hotkey, ProofError> {
     for step in &proof.path {
         let digests = step.iter().map(|digest| bytes("path", digest)).collect::<Result<Vec<Digest>, _>>()?;
         let digests: [Digest; WIDTH] = digests.try_into().map_err(|_| ProofError::Malformed("path"))?;
-        if !digests.contains(&digest) {
-            return Err(ProofError::OtherValue);
-        }
-        digest = step_digest(&digests);
+        digest = parent_digest(&digest, &digests).ok_or(ProofError::OtherValue)?;
     }
     let certificate = Certificate {
         hotkey: proof.hotkey,
@@ -108,6 +105,11 @@ pub(crate) fn value_digest(key: &[u8], value: &[u8]) -> Digest {
 
 fn step_digest(digests: &[Digest; WIDTH]) -> Digest {
     Sha256::new_with_prefix([1]).chain_update(digests.as_flattened()).finalize().into()
+}
+
+/// Takes one step of a proof. Returns `None` if the step does not cover `digest`.
+fn parent_digest(digest: &Digest, step: &[Digest; WIDTH]) -> Option<Digest> {
+    step.contains(digest).then(|| step_digest(step))
 }
 
 /// The Merkle tree over the puts of an envelope, by level. The first level contains one digest for each key and value,
@@ -202,18 +204,24 @@ impl Step {
         Arc::new(Self { content, memory: memory.clone() })
     }
 
+    /// Returns the digests of each step from this one on, and the seal in which the steps end.
+    fn path(&self) -> (Vec<&[Digest; WIDTH]>, &Seal) {
+        let (mut path, mut step) = (Vec::new(), self);
+        loop {
+            match &step.content {
+                Content::Digests(digests, next) => {
+                    path.push(digests);
+                    step = next;
+                }
+                Content::Seal(seal) => return (path, seal),
+            }
+        }
+    }
+
     /// Returns the hotkey that has signed this key and value, if the proof that starts at this step is valid.
     pub(crate) fn author(&self, key: &[u8], value: &[u8]) -> Option<Hotkey> {
-        let (mut digest, mut step) = (value_digest(key, value), self);
-        let Seal { signer, sequence, rest, signature, verified } = loop {
-            match &step.content {
-                Content::Digests(digests, next) if digests.contains(&digest) => {
-                    (digest, step) = (step_digest(digests), next);
-                }
-                Content::Digests(..) => return None,
-                Content::Seal(seal) => break seal,
-            }
-        };
+        let (path, Seal { signer, sequence, rest, signature, verified }) = self.path();
+        let digest = path.iter().try_fold(value_digest(key, value), |digest, step| parent_digest(&digest, step))?;
         let Signer { group, certificate } = &**signer;
         if verified.0.get() != Some(&digest) {
             let statement = statement(group, &certificate.hotkey, *sequence, rest, &digest);
@@ -225,16 +233,7 @@ impl Step {
 
     /// Returns the proof that starts at this step, in the form that [`check`] accepts.
     pub(crate) fn proof(&self) -> ValueProof {
-        let (mut path, mut step) = (Vec::new(), self);
-        let Seal { signer, sequence, rest, signature, .. } = loop {
-            match &step.content {
-                Content::Digests(digests, next) => {
-                    path.push(digests.iter().map(hex::encode).collect());
-                    step = next;
-                }
-                Content::Seal(seal) => break seal,
-            }
-        };
+        let (path, Seal { signer, sequence, rest, signature, .. }) = self.path();
         let Certificate { hotkey, key, generation, signature: certificate } = &signer.certificate;
         ValueProof {
             hotkey: *hotkey,
@@ -244,7 +243,7 @@ impl Step {
             certificate: hex::encode(certificate),
             sequence: *sequence,
             rest: hex::encode(rest),
-            path,
+            path: path.iter().map(|step| step.iter().map(hex::encode).collect()).collect(),
             signature: hex::encode(signature),
         }
     }
