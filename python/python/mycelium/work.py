@@ -137,7 +137,8 @@ class Round:
 
     def _wait(self, awaited: set[bytes], deadline: float) -> None:
         """Wait until all these keys have an answer, or until the deadline."""
-        revision = None
+        # Every answer is newer than the record, so the miners' keys only have to be read after a compaction.
+        revision: int | None = self._revision
         while awaited and (seconds := deadline - time.monotonic()) > 0:
             if revision is None:
                 answers = self._read_answers(awaited)
