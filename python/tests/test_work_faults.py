@@ -147,6 +147,13 @@ class Observer:
             reached = self.subnet.wait_for(lambda: (now := current()) > reached and now, "the next round")  # noqa: B023
         return reached
 
+    def check_history(self):
+        """Check that the history has fewer than 16 rounds, in which the cheats write half of the store's size."""
+        revision = self.store.entry(RECORD).revision
+        self.until_round(self.until_round(0) + 16)
+        with pytest.raises(StoreError, match="compacted"):
+            self.store.get(RECORD, revision=revision)
+
     def leader(self):
         """Return the validator whose program leads."""
         authors = self.subnet.wait_for(lambda: self.store.authors("/locks/leadership/rounds/leader"), "a leader")
@@ -197,6 +204,7 @@ def test_honest_miners_lose_no_round_and_no_cheat_pays():
             if is_killed:
                 start_validator(leader)
             time.sleep(1)
+            observer.check_history()
             counts.append(observer.store.count("") - observer.store.count("/locks/"))
         observer.until_round(ROUNDS)
 
@@ -204,5 +212,3 @@ def test_honest_miners_lose_no_round_and_no_cheat_pays():
         assert min(cheats.played[name] for name in names) > ROUNDS // 2
         assert observer.store.count("") - observer.store.count("/locks/") == counts[-1]
         assert 2 * 2**20 < observer.store.can_i("read", "shared/", hotkey=cheaters[0].hotkey).bytes < 3 * 2**20
-        with pytest.raises(StoreError, match="compacted"):
-            observer.store.get(RECORD, revision=1)
