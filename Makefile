@@ -327,6 +327,7 @@ check: $(DENY) $(GO) $(HELM) $(SHELLCHECK) $(VENV)/.test ## Run the quick checks
 	@cd e2e/endurance && $(VENV)/bin/mypy
 	@cd e2e/benches/sidecar && MYPYPATH=../../subnet/tests:../../devchain/python $(VENV)/bin/mypy --strict doctor.py health.py hook.py fleet.py faults.py stray.py validators.py
 	@cd e2e/benches/sidecar && $(VENV)/bin/mypy --strict --ignore-missing-imports validator.py
+	@MYPYPATH=python/python $(VENV)/bin/mypy --strict --follow-imports=silent e2e/benches/store/leader.py
 
 # In the dev profile, Clippy and rustdoc share the macros and build scripts of the tests.
 .PHONY: lint

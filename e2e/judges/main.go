@@ -8,6 +8,7 @@
 //	judges faulty SEED FAULT ADDRESS URLS  a server between the checker and a store that makes a mistake now and then
 //	judges client URL PREFIX  checks watches, locks and elections with keys that have this prefix
 //	judges watch URL KEY      prints each value of a key, and does not ask for a leader
+//	judges miners CA_FILE HOTKEY=URL...  answers the tasks of a benchmark for many miners
 //
 //go:debug randseednop=0
 package main
@@ -40,7 +41,7 @@ import (
 
 func main() {
 	if len(os.Args) < 2 {
-		fail("use one of: etcd, etcdctl, benchmark, history, puts, faulty, client, watch")
+		fail("use one of: etcd, etcdctl, benchmark, history, puts, faulty, client, watch, miners")
 	}
 	os.Args = os.Args[1:]
 	switch os.Args[0] {
@@ -73,6 +74,8 @@ func main() {
 		useClient(os.Args[1], os.Args[2])
 	case "watch":
 		watch(os.Args[1], os.Args[2])
+	case "miners":
+		answerTasks(os.Args[1], os.Args[2:])
 	default:
 		fail("unknown judge", os.Args[0])
 	}

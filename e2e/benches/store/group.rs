@@ -8,14 +8,19 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use e2e::bench::free_ports;
+use e2e::cluster::pki::Pair;
 use e2e::cluster::store;
 use rustix::process::{Pid, Signal, kill_process};
+use serde_json::{Value, json};
 use sidecar_etcd_api::etcdserverpb::StatusRequest;
 use sidecar_etcd_api::etcdserverpb::kv_client::KvClient;
 use sidecar_etcd_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use tempfile::TempDir;
 use tokio::time::sleep;
 use tonic::transport::{Channel, Endpoint};
+
+/// The name of the baseline in results.
+pub(crate) const ETCD: &str = "etcd 3.7.5";
 
 /// Time for a group to be complete.
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -44,9 +49,15 @@ impl Group {
         Self::start(chain, None, drop).await
     }
 
+    /// Like [`Self::sidecars`], with the store settings of a new Network, in which the validators are no owners.
+    pub(crate) async fn with_defaults(chain: &str) -> anyhow::Result<Self> {
+        Self::start(chain, Some(json!({})), drop).await
+    }
+
     /// Starts three sidecars without a chain, and waits until their store has this size.
     pub(crate) async fn of_size(size_mib: u32) -> anyhow::Result<Self> {
-        let (group, started) = (Self::start(store::NO_CHAIN, Some(size_mib), drop).await?, Instant::now());
+        let settings = json!({ "owners": store::HOTKEYS, "size_mib": size_mib });
+        let (group, started) = (Self::start(store::NO_CHAIN, Some(settings), drop).await?, Instant::now());
         while group.members[0].status().await?.size_bytes != i64::from(size_mib) << 20 {
             ensure!(started.elapsed() < PATIENCE, "the store has not got the size of {size_mib} MiB");
             sleep(PAUSE).await;
@@ -59,42 +70,64 @@ impl Group {
         Self::start(chain, None, started).await
     }
 
-    async fn start(chain: &str, size_mib: Option<u32>, mut started: impl FnMut(u32)) -> anyhow::Result<Self> {
+    async fn start(chain: &str, settings: Option<Value>, mut started: impl FnMut(u32)) -> anyhow::Result<Self> {
         let (folder, peers) = (tempfile::tempdir()?, free_addresses()?);
-        let program = std::env::var_os("MYCELIUM_SIDECAR").context("MYCELIUM_SIDECAR is not set: run `make bench`")?;
+        let program = sidecar()?;
         let members = store::members(folder.path(), &peers, chain)?;
         let members = members.into_iter().map(|member| {
-            if let Some(size_mib) = size_mib {
+            if let Some(settings) = &settings {
                 let file = member.folder.join("network.json");
-                let mut network: serde_json::Value = serde_json::from_slice(&std::fs::read(&file)?)?;
-                network["store"]["size_mib"] = size_mib.into();
+                let mut network: Value = serde_json::from_slice(&std::fs::read(&file)?)?;
+                network["store"] = settings.clone();
                 std::fs::write(file, network.to_string())?;
             }
             let args = member.args.iter().map(OsString::from).collect();
-            Member::start(member.url(), (PathBuf::from(&program), args)).inspect(|member| started(member.pid()))
+            Member::start(member.url(), (program.clone(), args)).inspect(|member| started(member.pid()))
         });
         Self { members: members.collect::<Result<_, _>>()?, peers, _folder: folder }.complete().await
     }
 
     /// Starts etcd with three members.
     pub(crate) async fn etcd() -> anyhow::Result<Self> {
+        Self::start_etcd(None).await
+    }
+
+    /// Starts etcd with TLS between its members. Also returns their `https` URLs, which have this certificate.
+    pub(crate) async fn etcd_with_tls(certificate: &Pair) -> anyhow::Result<(Self, [String; 3])> {
+        let urls = free_addresses()?.map(|address| format!("https://{address}"));
+        Ok((Self::start_etcd(Some((certificate, &urls))).await?, urls))
+    }
+
+    async fn start_etcd(tls: Option<(&Pair, &[String; 3])>) -> anyhow::Result<Self> {
         let (program, folder) = (judges()?, tempfile::tempdir()?);
-        let peers = free_addresses()?.map(|address| format!("http://{address}"));
+        let scheme = if tls.is_some() { "https" } else { "http" };
+        let peers = free_addresses()?.map(|address| format!("{scheme}://{address}"));
         let all: Vec<_> = peers.iter().enumerate().map(|(number, peer)| format!("{number}={peer}")).collect();
         let member = |(number, peer): (usize, &String)| {
             let url = format!("unix://{}/{number}.sock", folder.path().display());
-            let args = [
+            let mut args = vec![
                 "etcd".to_owned(),
                 format!("--name={number}"),
                 format!("--data-dir={}/{number}", folder.path().display()),
-                format!("--listen-client-urls={url}"),
                 format!("--advertise-client-urls={url}"),
                 format!("--listen-peer-urls={peer}"),
                 format!("--initial-advertise-peer-urls={peer}"),
                 format!("--initial-cluster={}", all.join(",")),
                 "--log-level=error".to_owned(),
             ];
-            Member::start(url, (program.clone(), args.map(OsString::from).to_vec()))
+            if let Some((Pair { certificate, key }, urls)) = tls {
+                args.extend([
+                    format!("--listen-client-urls={url},{}", urls[number]),
+                    format!("--cert-file={}", certificate.display()),
+                    format!("--key-file={}", key.display()),
+                    "--peer-auto-tls".to_owned(),
+                    // Only the logins before a measurement get faster.
+                    "--bcrypt-cost=4".to_owned(),
+                ]);
+            } else {
+                args.push(format!("--listen-client-urls={url}"));
+            }
+            Member::start(url, (program.clone(), args.into_iter().map(OsString::from).collect()))
         };
         let members = peers.iter().enumerate().map(member).collect::<Result<_, _>>()?;
         Self { members, peers, _folder: folder }.complete().await
@@ -210,6 +243,11 @@ fn spawn((program, args): &(PathBuf, Vec<OsString>)) -> anyhow::Result<Child> {
     let mut command = Command::new(program);
     command.args(args).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
     command.spawn().with_context(|| format!("cannot start `{}`", program.display()))
+}
+
+/// Path of the sidecar's program.
+pub(crate) fn sidecar() -> anyhow::Result<PathBuf> {
+    Ok(std::env::var_os("MYCELIUM_SIDECAR").context("MYCELIUM_SIDECAR is not set: run `make bench`")?.into())
 }
 
 /// Path of the program with etcd and its load generator. Compiles it before the first use.

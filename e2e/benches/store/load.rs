@@ -8,7 +8,7 @@ use e2e::bench::{Baseline, Good, Measured, median};
 use e2e::cluster::store::NO_CHAIN;
 use sidecar_etcd_api::etcdserverpb::PutRequest;
 
-use crate::group::{Group, judges};
+use crate::group::{ETCD, Group, judges};
 use crate::size::{key, puts, start_s};
 use crate::wait;
 
@@ -41,8 +41,6 @@ const LOADS: [(&str, &str, (Good, f64)); 4] = [
 /// Arguments and line for [`watch`]. With a few hundred puts, one pause of the machine would decide the result.
 const WATCH_LOAD: (&str, &str) =
     ("--clients=6 --conns=6 watch-latency --streams=6 --val-size=256 --put-total=2000", "99% in");
-
-const ETCD: &str = "etcd 3.7.5";
 
 /// Number of runs of each load. The median counts.
 const ROUNDS: usize = 5;

@@ -3,11 +3,15 @@
 //!
 //! Each ratio is Mycelium's throughput or latency divided by etcd's. `KILLS=100` sets how many leaders are killed.
 
+mod attacks;
 mod cgroup;
 mod failover;
 mod group;
 mod hostile;
+mod list;
 mod load;
+mod miner;
+mod rounds;
 mod size;
 mod wan;
 
@@ -20,6 +24,8 @@ fn main() -> ExitCode {
         Bench::new(&load::RATIOS, load::ratios),
         Bench::new(&[load::WATCH], load::watch),
         Bench::new(&load::MANY_KEYS, load::many_keys),
+        Bench::new(&[list::NAME], list::measure),
+        Bench::new(&rounds::NAMES, rounds::measure),
         Bench::new(&size::NAMES, size::measure),
         Bench::new(&hostile::NAMES, hostile::measure),
         Bench::new(&failover::NAMES, failover::measure),
