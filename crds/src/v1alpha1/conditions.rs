@@ -67,7 +67,7 @@ pub const IN_USE: &str = "InUse";
 pub const LEADER_ELECTED: &str = "LeaderElected";
 /// Every owner's validators have joined the group. Present only if `group.external` or `group.join` is set.
 pub const MEMBERS_JOINED: &str = "MembersJoined";
-/// The store is large enough to reserve the quota of every miner. Present only when false.
+/// The store reserves the quota of every miner. Present only when false.
 pub const QUOTAS_RESERVED: &str = "QuotasReserved";
 /// `spec.suspend` is true.
 pub const SUSPENDED: &str = "Suspended";
@@ -79,6 +79,8 @@ pub const HELD: &str = "Held";
 pub mod reason {
     /// The quotas of the subnet's miners add up to more than half of `store.sizeMiB`.
     pub const STORE_TOO_SMALL: &str = "StoreTooSmall";
+    /// The store keeps the rules of an earlier release, because a validator has not passed a trial with the new sidecar.
+    pub const STORE_UPGRADE_PENDING: &str = "StoreUpgradePending";
     /// The condition is in its normal state.
     pub const AS_EXPECTED: &str = "AsExpected";
     /// The operator has not evaluated the condition yet, or does not have the data it needs.

@@ -4,6 +4,7 @@ use crds::v1alpha1::{Network, NetworkChainStatus, NetworkGroupStatus, NetworkSta
 use jiff::Timestamp;
 use kube::ResourceExt as _;
 use sidecar_util::access::SIZES_MIB;
+use sidecar_util::http::GroupStatus;
 
 use super::budget::endpoint_sufficient;
 use super::file::store_problem;
@@ -17,6 +18,9 @@ use crate::probes::chains::ChainState;
 const TWO_GROUPS: &str = "TwoGroups";
 /// Reason: there is no validator, so there is no group.
 const NO_VALIDATORS: &str = "NoValidators";
+
+/// The first version of the group's state that reserves the miners' quotas.
+const RESERVES_QUOTAS_SINCE: u16 = 3;
 
 pub(super) fn network_status(
     network: &Network,
@@ -49,8 +53,8 @@ pub(super) fn network_status(
         verdicts.push((c::MEMBERS_JOINED, joined));
     }
     let newest = group.as_ref().and_then(|group| observed.group.newest(&group.cluster_id));
-    if let Some(needed) = newest.and_then(|report| report.size_mib_needed) {
-        verdicts.push((c::QUOTAS_RESERVED, store_too_small(needed)));
+    if let Some(problem) = newest.and_then(quotas_problem) {
+        verdicts.push((c::QUOTAS_RESERVED, problem));
     }
     NetworkStatus {
         observed_generation: generation,
@@ -60,6 +64,18 @@ pub(super) fn network_status(
         miners: observed.miners,
         group,
     }
+}
+
+/// Returns why the miners' quotas are not reserved, if they are not.
+fn quotas_problem(report: &GroupStatus) -> Option<Verdict> {
+    // A new group has no keys yet while it raises its version, and most groups never get any.
+    if report.state_version < RESERVES_QUOTAS_SINCE && report.keys > 0 {
+        let message = "the store keeps the rules of an earlier release until every validator of the group has passed \
+                       a trial with the new sidecar. To see which ones have not, and why, check the column PENDING of \
+                       `kubectl get validators --all-namespaces`";
+        return Some(Verdict::no(c::reason::STORE_UPGRADE_PENDING, message));
+    }
+    report.size_mib_needed.map(store_too_small)
 }
 
 fn store_too_small(needed_mib: u64) -> Verdict {
@@ -157,6 +173,19 @@ mod tests {
     fn store_that_is_too_small_gets_a_size_that_the_network_accepts() {
         assert!(store_too_small(213).message.ends_with("set store.sizeMiB to 256"));
         assert!(store_too_small(1024).message.ends_with("lower store.limits"));
+    }
+
+    #[test]
+    fn store_that_waits_for_an_old_sidecar_is_reported_if_it_is_in_use() {
+        let reason = |state_version, keys, size_mib_needed| {
+            let report = GroupStatus { state_version, keys, size_mib_needed, ..GroupStatus::default() };
+            quotas_problem(&report).map(|problem| problem.reason)
+        };
+        assert_eq!(reason(2, 1, None).as_deref(), Some("StoreUpgradePending"));
+        assert_eq!(reason(0, 1, None).as_deref(), Some("StoreUpgradePending"), "an old sidecar reports no version");
+        assert_eq!(reason(2, 0, None), None);
+        assert_eq!(reason(3, 1, None), None);
+        assert_eq!(reason(3, 1, Some(213)).as_deref(), Some("StoreTooSmall"));
     }
 
     #[test]

@@ -424,6 +424,7 @@ impl Cluster {
             last_log_term: group.term,
             applied_index: 9,
             keys: self.keys,
+            state_version: 3,
             voters: group.voters.keys().copied().collect(),
             ..GroupStatus::default()
         })
