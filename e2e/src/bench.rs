@@ -4,6 +4,7 @@
 //! a file and keeps those of other benchmarks. `--only` selects measurements. A benchmark fails if it misses a bar.
 
 pub mod chain;
+pub mod process;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

@@ -3,12 +3,13 @@
 
 use std::collections::{BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use e2e::bench::chain::{Chain, genesis, rss_mb};
+use e2e::bench::process::Process;
 use e2e::bench::{Measured, free_ports, ms};
 use futures::{StreamExt as _, TryStreamExt as _};
 use k8s_openapi::api::core::v1::{ConfigMap, Namespace, Pod, Secret};
@@ -175,7 +176,7 @@ fn explain(what: &str, requests: &[crate::api_server::Request]) {
     println!("  {what}: {counts:?}");
 }
 
-struct Operator(Child);
+struct Operator(Process);
 
 impl Operator {
     fn start(kubeconfig: &Path) -> anyhow::Result<Self> {
@@ -185,15 +186,9 @@ impl Operator {
             .arg(format!("--listen=127.0.0.1:{port}"))
             .env("KUBECONFIG", kubeconfig)
             .stdin(Stdio::null())
-            .spawn()?;
+            .spawn()
+            .map(Process)?;
         Ok(Self(child))
-    }
-}
-
-impl Drop for Operator {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
     }
 }
 

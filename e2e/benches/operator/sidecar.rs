@@ -1,12 +1,13 @@
 //! Runs a sidecar as it would run in a pod: with a ServiceAccount, and a Lease that the operator has created.
 
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use e2e::bench::chain::{Chain, NETUID};
 use e2e::bench::free_ports;
+use e2e::bench::process::Process;
 use k8s_openapi::api::authentication::v1::{TokenRequest, TokenRequestSpec};
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::ServiceAccount;
@@ -29,7 +30,7 @@ const NAMESPACE: &str = "bench-1";
 
 /// Dropping the value kills the process.
 pub(crate) struct Sidecar {
-    child: Child,
+    child: Process,
     _folder: TempDir,
 }
 
@@ -86,7 +87,8 @@ impl Sidecar {
             .env("KUBERNETES_SERVICE_HOST", "127.0.0.1")
             .env("KUBERNETES_SERVICE_PORT", server.port.to_string())
             .stdin(Stdio::null())
-            .spawn()?;
+            .spawn()
+            .map(Process)?;
         let mut sidecar = Self { child, _folder: folder };
         for _ in 0..60 {
             tokio::time::sleep(Duration::from_secs(1)).await;
@@ -97,12 +99,5 @@ impl Sidecar {
             }
         }
         anyhow::bail!("the sidecar did not take its Lease")
-    }
-}
-
-impl Drop for Sidecar {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }

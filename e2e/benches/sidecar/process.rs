@@ -1,11 +1,12 @@
 //! Memory of the sidecar process while blocks arrive fast, and its CPU time while it is idle.
 
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use e2e::bench::chain::{Chain, NETUID, cpu_s, genesis, http, rss_mb};
+use e2e::bench::process::Process;
 use e2e::bench::{Good, Measured};
 use serde_json::json;
 use sp_core::Pair as _;
@@ -48,7 +49,7 @@ pub(crate) fn program(variable: &str) -> anyhow::Result<PathBuf> {
 
 /// The sidecar of a validator that is the only member of its group. Dropping the value kills the process.
 pub(crate) struct Sidecar {
-    child: Child,
+    child: Process,
     /// `host:port` of its HTTP API.
     pub(crate) address: String,
     folder: TempDir,
@@ -101,7 +102,8 @@ impl Sidecar {
             .arg(flag("lease-file", &at("signer.lease")))
             .args(flags)
             .stdin(Stdio::null())
-            .spawn()?;
+            .spawn()
+            .map(Process)?;
         let sidecar = Self { child, address, folder };
         let started = Instant::now();
         while !http(&sidecar.address, "GET", "/v1/status", "").is_ok_and(|body| body.contains(r#""state":"held""#)) {
@@ -129,13 +131,6 @@ impl Sidecar {
     /// CPU time since the start.
     pub(crate) fn cpu_seconds(&self) -> anyhow::Result<f64> {
         cpu_s(self.child.id())
-    }
-}
-
-impl Drop for Sidecar {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }
 

@@ -72,27 +72,41 @@ pub(crate) const WITH_PERMIT: Role = Role {
     pause: Duration::from_millis(1),
 };
 
-/// Sends the requests of all miners for a while, and then ends the miners. Fails unless the store has accepted
-/// requests of each attack.
-pub(crate) fn attack(miners: Vec<Miner>, role: &Role, duration: Duration) -> anyhow::Result<()> {
-    let background = Cgroup::lowest_weight()?;
-    // Linux has a priority for each thread, so this one must not return to a pool.
-    let run = || {
-        miners.iter().try_for_each(|miner| background.add(miner.process.id()))?;
-        setpriority_process(Some(rustix::thread::gettid()), 19)?;
-        let accepted = vec![Cell::new(0); role.attacks.len()];
-        let kinds = role.attacks.iter().zip(&accepted).cycle();
-        let attacks = miners.iter().zip(kinds).map(|(miner, (kind, count))| miner.attack(*kind, role.pause, count));
-        wait(async { Ok(timeout(duration, join_all(attacks)).await.is_ok()) })?;
-        anyhow::Ok(accepted.into_iter().map(Cell::into_inner).collect::<Vec<_>>())
-    };
-    let accepted = std::thread::scope(|scope| scope.spawn(run).join().expect("the attacks do not panic"));
-    // Only an empty cgroup can be removed.
-    drop(miners);
-    let accepted = accepted?;
-    eprintln!("requests of miners that the store has accepted: {:?}: {accepted:?}", role.attacks);
-    ensure!(!accepted.contains(&0), "an attack has not reached the store");
-    Ok(())
+/// Miners that are ready to attack.
+pub(crate) struct Attackers {
+    miners: Vec<Miner>,
+    /// Only an empty cgroup can be removed, so this is dropped after the miners.
+    background: Cgroup,
+}
+
+impl Attackers {
+    /// Lowers the miners' priority. That takes a while, so do it before a measurement begins.
+    pub(crate) fn new(miners: Vec<Miner>) -> anyhow::Result<Self> {
+        let attackers = Self { miners, background: Cgroup::lowest_weight()? };
+        for miner in &attackers.miners {
+            attackers.background.add(miner.process.id())?;
+        }
+        Ok(attackers)
+    }
+
+    /// Sends the requests of all miners for a while, and then ends the miners. Fails unless the store has accepted
+    /// requests of each attack.
+    pub(crate) fn attack(self, role: &Role, duration: Duration) -> anyhow::Result<()> {
+        // Linux has a priority for each thread, so this one must not return to a pool.
+        let run = || {
+            setpriority_process(Some(rustix::thread::gettid()), 19)?;
+            let accepted = vec![Cell::new(0); role.attacks.len()];
+            let kinds = role.attacks.iter().zip(&accepted).cycle();
+            let attacks =
+                self.miners.iter().zip(kinds).map(|(miner, (kind, count))| miner.attack(*kind, role.pause, count));
+            wait(async { Ok(timeout(duration, join_all(attacks)).await.is_ok()) })?;
+            anyhow::Ok(accepted.into_iter().map(Cell::into_inner).collect::<Vec<_>>())
+        };
+        let accepted = std::thread::scope(|scope| scope.spawn(run).join().expect("the attacks do not panic"))?;
+        eprintln!("requests of miners that the store has accepted: {:?}: {accepted:?}", role.attacks);
+        ensure!(!accepted.contains(&0), "an attack has not reached the store");
+        Ok(())
+    }
 }
 
 fn transaction(operations: Vec<Request>) -> TxnRequest {

@@ -3,11 +3,12 @@
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use e2e::bench::free_ports;
+use e2e::bench::process::Process;
 use e2e::cluster::pki::Pair;
 use e2e::cluster::store;
 use rustix::process::{Pid, Signal, kill_process};
@@ -32,7 +33,7 @@ const PAUSE: Duration = Duration::from_millis(20);
 pub(crate) struct Member {
     command: (PathBuf, Vec<OsString>),
     pub(crate) url: String,
-    child: Child,
+    child: Process,
 }
 
 /// Three members. Dropping the value kills them.
@@ -121,7 +122,7 @@ impl Group {
                     format!("--cert-file={}", certificate.display()),
                     format!("--key-file={}", key.display()),
                     "--peer-auto-tls".to_owned(),
-                    // Only the logins before a measurement get faster.
+                    // The default cost would delay the logins of 256 miners, which are not measured.
                     "--bcrypt-cost=4".to_owned(),
                 ]);
             } else {
@@ -232,17 +233,10 @@ impl Member {
     }
 }
 
-impl Drop for Member {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
-}
-
-fn spawn((program, args): &(PathBuf, Vec<OsString>)) -> anyhow::Result<Child> {
+fn spawn((program, args): &(PathBuf, Vec<OsString>)) -> anyhow::Result<Process> {
     let mut command = Command::new(program);
     command.args(args).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-    command.spawn().with_context(|| format!("cannot start `{}`", program.display()))
+    command.spawn().map(Process).with_context(|| format!("cannot start `{}`", program.display()))
 }
 
 /// Path of the sidecar's program.

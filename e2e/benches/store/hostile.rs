@@ -13,7 +13,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 use tonic::transport::Endpoint;
 
-use crate::attacks::{WITHOUT_PERMIT, attack};
+use crate::attacks::{Attackers, WITHOUT_PERMIT};
 use crate::cgroup::Cgroup;
 use crate::group::Group;
 use crate::miner::{Miner, put, start_chain};
@@ -52,7 +52,8 @@ pub(crate) fn measure() -> anyhow::Result<Vec<Measured>> {
         let miners = Miner::start_all(0..MINERS, folder.path(), &group).await?;
         let quiet = put_p99_ms(&group, QUIET).await?;
 
-        let attacks = spawn_blocking(move || attack(miners, &WITHOUT_PERMIT, HOSTILE));
+        let attackers = Attackers::new(miners)?;
+        let attacks = spawn_blocking(move || attackers.attack(&WITHOUT_PERMIT, HOSTILE));
         let before = longest_wait(&group)?;
         let hostile = put_p99_ms(&group, HOSTILE).await?;
         let waited = longest_wait(&group)?.saturating_sub(before);

@@ -8,7 +8,7 @@ use e2e::bench::{Baseline, Good, Measured, median, ms};
 use e2e::cluster::store::{HOTKEYS, NO_CHAIN};
 
 use crate::group::{ETCD, Group, judges, sidecar};
-use crate::size::puts;
+use crate::size::fill;
 use crate::wait;
 
 /// Result of [`measure`].
@@ -25,10 +25,7 @@ pub(crate) fn measure() -> anyhow::Result<Vec<Measured>> {
     wait(async {
         let (sidecars, etcd) = (Group::sidecars(NO_CHAIN).await?, Group::etcd().await?);
         for group in [&sidecars, &etcd] {
-            let mut keys = group.members[0].keys().await?;
-            for start in (0..KEYS).step_by(KEYS_TOGETHER) {
-                keys.txn(puts(start..start + KEYS_TOGETHER)).await?;
-            }
+            fill(group, KEYS, KEYS_TOGETHER).await?;
         }
         // Both commands ask another member than the one that has written the keys.
         let socket = sidecars.members[1].url.trim_start_matches("unix://").replace("store.sock", "sidecar.sock");

@@ -9,7 +9,7 @@ use e2e::cluster::store::NO_CHAIN;
 use sidecar_etcd_api::etcdserverpb::PutRequest;
 
 use crate::group::{ETCD, Group, judges};
-use crate::size::{key, puts, start_s};
+use crate::size::{fill, key, start_s};
 use crate::wait;
 
 /// Results of [`ratios`].
@@ -95,7 +95,7 @@ pub(crate) fn many_keys() -> anyhow::Result<Vec<Measured>> {
         for (arguments, line) in LOADS.into_iter().map(|(arguments, line, _)| (arguments, line)).chain([WATCH_LOAD]) {
             time_ms(&group.urls(), arguments, line)?;
         }
-        fill(&group).await?;
+        fill(&group, KEYS, KEYS_TOGETHER).await?;
         let below =
             |name, unit, ours, bar| Measured { name, unit, ours, baseline: None, bar: Some((Good::Below, bar)) };
         let sizes = group.members.iter().map(|member| rss_mb(member.pid())).collect::<Result<Vec<_>, _>>()?;
@@ -117,13 +117,4 @@ fn time_ms(urls: &str, arguments: &str, line: &str) -> anyhow::Result<f64> {
     let (_, value) = report.rsplit_once(line).with_context(|| format!("no `{line}` in the report: {report}"))?;
     let value: f64 = value.split_whitespace().next().context("the line has no value")?.parse()?;
     Ok(if line == "Requests/sec:" { 1e3 / value } else { value * 1e3 })
-}
-
-/// Writes [`KEYS`] keys.
-async fn fill(group: &Group) -> anyhow::Result<()> {
-    let mut keys = group.members[0].keys().await?;
-    for start in (0..KEYS).step_by(KEYS_TOGETHER) {
-        keys.txn(puts(start..start + KEYS_TOGETHER)).await?;
-    }
-    Ok(())
 }

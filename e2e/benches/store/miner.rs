@@ -3,11 +3,12 @@
 use std::ops::Range;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use e2e::bench::chain::Chain;
+use e2e::bench::process::Process;
 use e2e::cluster::store::HOTKEYS;
 use serde_json::json;
 use sidecar_etcd_api::etcdserverpb::PutRequest;
@@ -57,7 +58,7 @@ pub(crate) struct Miner {
     /// A key that the miner may write.
     pub(crate) key: String,
     pub(crate) url: String,
-    pub(crate) process: Child,
+    pub(crate) process: Process,
 }
 
 impl Miner {
@@ -77,7 +78,7 @@ impl Miner {
         let mut command = Command::new(sidecar()?);
         command.args(["store", "connect", "--group=store", "--listen", &url, "--hotkey-file"]).arg(file);
         command.args(HOTKEYS.iter().zip(&group.peers).map(|(hotkey, peer)| format!("--validator={hotkey}@{peer}")));
-        let process = command.stdin(Stdio::null()).stderr(Stdio::null()).spawn()?;
+        let process = command.stdin(Stdio::null()).stderr(Stdio::null()).spawn().map(Process)?;
         let miner = Self { number, key: format!("miners/{}/work", hotkey(number)), url, process };
 
         let started = Instant::now();
@@ -92,12 +93,5 @@ impl Miner {
     /// The runtime of the caller drives the connection.
     pub(crate) fn connect(&self) -> Channel {
         Endpoint::from_shared(self.url.clone()).expect("the path of a socket is a URL").connect_lazy()
-    }
-}
-
-impl Drop for Miner {
-    fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
     }
 }

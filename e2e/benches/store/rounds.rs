@@ -5,15 +5,16 @@
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::path::{Path, PathBuf};
-use std::process::{Child, ChildStdout, Command, Stdio};
+use std::process::{ChildStdout, Command, Stdio};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
+use e2e::bench::process::Process;
 use e2e::bench::{Baseline, Good, Measured, median};
 use e2e::cluster::pki::{Pki, Subject};
 
-use crate::attacks::{WITH_PERMIT, attack};
+use crate::attacks::{Attackers, WITH_PERMIT};
 use crate::group::{ETCD, Group, judges, sidecar};
 use crate::miner::{Miner, hotkey, start_chain};
 use crate::wait;
@@ -64,9 +65,9 @@ fn usual_subnet_ms() -> anyhow::Result<[f64; 3]> {
     }
     drop((etcd_rounds, etcd));
 
-    let attackers = wait(Miner::start_all(permits, folder.path(), &group))?;
+    let attackers = Attackers::new(wait(Miner::start_all(permits, folder.path(), &group))?)?;
     let hostile = std::thread::scope(|scope| {
-        let (attacks, started) = (scope.spawn(|| attack(attackers, &WITH_PERMIT, HOSTILE)), Instant::now());
+        let (attacks, started) = (scope.spawn(|| attackers.attack(&WITH_PERMIT, HOSTILE)), Instant::now());
         let mut times = Vec::new();
         // The last round must not begin after the attacks have ended.
         while started.elapsed() + 2 * PAUSE < HOSTILE {
@@ -139,14 +140,14 @@ impl Rounds {
 
 /// A process that prints a first line when it is ready. Dropping the value kills it.
 struct Program {
-    child: Child,
+    child: Process,
     output: BufReader<ChildStdout>,
 }
 
 impl Program {
     fn start(command: &mut Command) -> anyhow::Result<Self> {
         let name = command.get_program().display().to_string();
-        let child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
+        let child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().map(Process);
         let mut child = child.with_context(|| format!("cannot start `{name}`"))?;
         let output = BufReader::new(child.stdout.take().expect("the output is piped"));
         let mut program = Self { child, output };
@@ -156,12 +157,5 @@ impl Program {
 
     fn line(&mut self) -> anyhow::Result<String> {
         Ok((&mut self.output).lines().next().context("the program has ended: its errors are above")??)
-    }
-}
-
-impl Drop for Program {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }

@@ -59,8 +59,17 @@ async fn full_store(size_mib: u32) -> anyhow::Result<(f64, f64)> {
     Ok((sizes.into_iter().fold(0.0, f64::max), median(times)))
 }
 
+/// Writes `count` keys through the first member, in transactions of `together` keys.
+pub(crate) async fn fill(group: &Group, count: usize, together: usize) -> anyhow::Result<()> {
+    let mut keys = group.members[0].keys().await?;
+    for start in (0..count).step_by(together) {
+        keys.txn(puts(start..start + together)).await?;
+    }
+    Ok(())
+}
+
 /// A transaction that writes the keys with these numbers.
-pub(crate) fn puts(numbers: Range<usize>) -> TxnRequest {
+fn puts(numbers: Range<usize>) -> TxnRequest {
     let put = |number| {
         let put = PutRequest { key: key(number), value: vec![b'x'; VALUE_BYTES], ..PutRequest::default() };
         RequestOp { request: Some(Request::RequestPut(put)) }

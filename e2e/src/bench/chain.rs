@@ -3,12 +3,14 @@
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 
 use anyhow::{Context as _, ensure};
 use procfs_core::FromRead as _;
 use procfs_core::process::{Stat, Status};
 use serde_json::{Value, json};
+
+use crate::bench::process::Process;
 
 /// Netuid of the subnet in [`genesis`].
 pub const NETUID: u16 = 2;
@@ -45,7 +47,7 @@ pub fn genesis(folder: &Path, neurons: usize, tempo: u16) -> anyhow::Result<Path
 
 /// A running chain. Dropping the value kills the process.
 pub struct Chain {
-    child: Child,
+    child: Process,
     /// `host:port` of JSON-RPC and of the metrics.
     pub address: String,
     admin: String,
@@ -64,6 +66,7 @@ impl Chain {
             .env("DEVCHAIN_NETUID_TYPE", "newtype")
             .stdout(Stdio::piped())
             .spawn()
+            .map(Process)
             .with_context(|| format!("cannot start `{}`: run `make build`", program.display()))?;
         let out = child.stdout.take().context("the output of the chain is not piped")?;
         let mut lines = BufReader::new(out).lines().map_while(Result::ok);
@@ -122,13 +125,6 @@ impl Chain {
         let metrics = http(&self.address, "GET", "/metrics", "")?;
         let of_metric = metrics.lines().filter_map(|line| line.strip_prefix(name)?.strip_prefix('{')?.rsplit_once(' '));
         Ok(of_metric.filter_map(|(_, value)| value.parse::<f64>().ok()).sum())
-    }
-}
-
-impl Drop for Chain {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }
 
