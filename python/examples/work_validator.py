@@ -63,7 +63,7 @@ def lead() -> None:
                     play_round(leader, scores)
                     time.sleep(PAUSE_S)
         except MyceliumError as error:  # noqa: PERF203
-            print(f"not leading: {error}")
+            print(f"the round has failed: {error}")
             time.sleep(1)
 
 

@@ -13,7 +13,7 @@ import pytest
 from certificates import write_certificates
 from mycelium import downloads
 from mycelium.downloads import download, link
-from mycelium.errors import DownloadError
+from mycelium.errors import ArgumentError, DownloadError
 
 CONTENT = b"result" * 1000
 OK = b"HTTP/1.1 200 OK\r\n"
@@ -145,9 +145,15 @@ def test_private_ranges_are_not_public():
     assert [ip for ip in [*private, "1.2.3.4"] if downloads.is_public_ip(ip)] == ["1.2.3.4"]
 
 
+def test_miner_learns_that_its_url_cannot_be_downloaded():
+    with pytest.raises(ArgumentError, match="url: `'bucket/result'`"):
+        link("bucket/result", CONTENT)
+
+
 def test_answer_that_is_no_link_is_an_error():
     valid = json.loads(link("http://127.0.0.1:99999/", CONTENT))
-    for answer in (b"", b"\xff", b"[" * 60_000, b"null", json.dumps(valid | {"size": -1}), link("/etc/passwd", b"")):
+    invalid = [json.dumps(valid | change) for change in ({"size": -1}, {"url": "/etc/passwd"})]
+    for answer in (b"", b"\xff", b"[" * 60_000, b"null", *invalid):
         assert failure(answer) == "invalid_link"
     assert failure(json.dumps(valid | {"size": 10**30})) == "too_large"
     assert failure(json.dumps(valid)) == "unavailable"

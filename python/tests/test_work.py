@@ -12,12 +12,22 @@ from mycelium_devchain.subnet import Subnet
 from snippets import CLAIM, FIRST_CLAIM, WORK_MINER, WORK_VALIDATOR
 
 EXAMPLES = Path(__file__).parents[1] / "examples"
+HOTKEYS = [Keypair.create_from_uri(f"//{number}").ss58_address for number in range(256)]
 
 
 @pytest.fixture(scope="module")
 def small():
     with Subnet(validators=[50_000], miners=2) as subnet:
         yield subnet
+
+
+@pytest.fixture
+def leader(small):
+    store = small.validators[0].store
+    store.delete(prefix="inbox/")
+    with store.leadership("quota") as leader:
+        yield leader
+    store.delete(prefix="inbox/")
 
 
 def test_guide_shows_the_examples():
@@ -56,7 +66,7 @@ def test_repeated_answer_does_not_void_the_first(small):
     with validator.store.leadership("repeated") as leader:
         round_ = start_round(leader, "repeated", {miner.hotkey: b"\n\xff"})
         task = next(tasks(miner.store, "repeated"))
-        with pytest.raises(StoreError, match="limit"):
+        with pytest.raises(StoreError, match=r"data: .* 65536 bytes.*`mycelium.downloads.link`"):
             task.answer(bytes(65536))
         task.answer(task.data)
         assert round_.collect(timeout=600) == {miner.hotkey: b"\n\xff"}
@@ -124,15 +134,66 @@ def test_outage_does_not_use_up_the_time_of_the_miners(small):
 
 def test_many_and_large_tasks_are_sent(small):
     (validator,) = small.validators
-    hotkeys = [Keypair.create_from_uri(f"//{number}").ss58_address for number in range(256)]
     with validator.store.leadership("large") as leader:
-        start_round(leader, "large", {hotkey: bytes(14_000 if at < 126 else 1) for at, hotkey in enumerate(hotkeys)})
+        start_round(leader, "large", {hotkey: bytes(14_000 if at < 126 else 1) for at, hotkey in enumerate(HOTKEYS)})
         assert len(start_round(leader, "large", {}).tasks) == 256
         with pytest.raises(ArgumentError, match="name: `a/b`"):
             start_round(leader, "a/b", {})
         with pytest.raises(ArgumentError, match="a task for each hotkey"):
             start_round(leader, "large", {3: ""})
     validator.store.delete(prefix="inbox/")
+
+
+def test_tasks_of_changing_miners_do_not_pile_up(small, leader):
+    start_round(leader, "other", {HOTKEYS[0]: "stays"})
+    for first in range(0, 250, 50):
+        start_round(leader, "sample", dict.fromkeys(HOTKEYS[first : first + 50], bytes(30_000))).finish()
+        assert small.validators[0].store.count("inbox/") == 51
+
+
+def test_round_that_fits_is_not_blocked_by_the_previous_one(leader):
+    for shortest in (0, 4, 0):
+        sizes = {hotkey: bytes(10 if at == shortest else 1_000_000) for at, hotkey in enumerate(HOTKEYS[:5])}
+        round_ = start_round(leader, "shift", sizes)
+        assert round_.tasks == sizes
+        round_.finish()
+
+
+def test_round_beyond_the_quota_is_withdrawn(small, leader):
+    with pytest.raises(StoreError, match=r"tasks: .* 256 tasks have 7680000 bytes.*`store.limits`") as refused:
+        start_round(leader, "withdrawn", dict.fromkeys(HOTKEYS, bytes(30_000)))
+    assert refused.value.kind == "quota"
+    assert small.validators[0].store.count("inbox/") == 0
+    smaller = dict.fromkeys(HOTKEYS, bytes(10_000))
+    assert start_round(leader, "withdrawn", smaller).tasks == smaller
+
+
+@pytest.mark.parametrize("task", [bytes(2**20 + 1), {"nodes": list(range(10_000))}], ids=["too large", "not bytes"])
+def test_invalid_task_opens_no_round(small, leader, task):
+    with pytest.raises(ArgumentError, match=HOTKEYS[1]) as refused:
+        start_round(leader, "invalid", {HOTKEYS[0]: "", HOTKEYS[1]: task})
+    assert len(str(refused.value)) < 300
+    assert small.validators[0].store.get("shared/rounds/invalid") is None
+
+
+def test_continued_round_keeps_the_order_of_its_tasks(leader):
+    for _ in range(2):
+        assert list(start_round(leader, "order", dict.fromkeys(HOTKEYS[:9], "")).tasks) == HOTKEYS[:9]
+
+
+def test_miner_warns_once_while_it_cannot_read_its_inbox(small, leader, monkeypatch, caplog):
+    miner = small.miners[0]
+    start_round(leader, "waiting", {miner.hotkey: "task"})
+    read, refusals = miner.store.transaction, [StoreError("not registered", kind="denied")] * 3
+
+    def refuse_at_first(**options):
+        if refusals:
+            raise refusals.pop()
+        return read(**options)
+
+    monkeypatch.setattr(miner.store, "transaction", refuse_at_first)
+    assert next(tasks(miner.store, "waiting")).data == b"task"
+    assert caplog.text.count("not registered") == 1
 
 
 def test_validator_with_a_full_quota_leads_and_cleans_up(small):

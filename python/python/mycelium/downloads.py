@@ -44,9 +44,9 @@ def link(url: str, content: bytes) -> str:
     """
     if not isinstance(content, bytes | bytearray):
         raise ArgumentError(f"content: `{type(content).__name__}` is not bytes: pass the bytes of the file")
-    return _Link(
-        url=_arguments.text("url", url), size=len(content), sha256=hashlib.sha256(content).hexdigest()
-    ).model_dump_json()
+    if not _arguments.text("url", url).lower().startswith(("http://", "https://")):
+        raise ArgumentError(f"url: `{url!r:.200}` cannot be downloaded: use a URL that starts with https:// or http://")
+    return _Link(url=url, size=len(content), sha256=hashlib.sha256(content).hexdigest()).model_dump_json()
 
 
 def download(answer: bytes | str, *, max_bytes: int, deadline: float) -> bytes:

@@ -520,7 +520,9 @@ def _bytes(name: str, value: bytes | bytearray | memoryview | str) -> bytes:
     if isinstance(value, str):
         return value.encode()
     if not isinstance(value, bytes | bytearray | memoryview):
-        raise ArgumentError(f"{name}: `{value!r}` is neither bytes nor a text: convert it, for example with json.dumps")
+        raise ArgumentError(
+            f"{name}: `{value!r:.100}` is neither bytes nor a text: convert it, for example with json.dumps"
+        )
     return bytes(value)
 
 

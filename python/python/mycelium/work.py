@@ -1,6 +1,6 @@
 """Rounds of work: the leading validator gives each miner a private task, and collects the answers that came in time.
 
-A round uses these keys. The next round overwrites them, so the store does not grow, and nothing needs to be deleted.
+A round uses these keys. The next round replaces them, and deletes the tasks of miners that get no new one.
 
 | Key | Written by | Value |
 |---|---|---|
@@ -24,7 +24,7 @@ from pydantic import BaseModel, ValidationError
 from mycelium import _arguments
 from mycelium.errors import ArgumentError, LeadershipLostError, SidecarError, StoreError
 from mycelium.locks import _OPERATIONS_MAX, Leader
-from mycelium.store import Compare, Entries, Entry, Get, Put, Store, _bytes
+from mycelium.store import Compare, Delete, Entries, Entry, Get, Put, Store, _bytes
 
 __all__ = ["Round", "Task", "start_round", "tasks"]
 
@@ -32,7 +32,7 @@ _log = logging.getLogger(__name__)
 
 _RECORD = "shared/rounds/{}"
 
-# A request can have 1.5 MiB.
+# The limit for the tasks of one request, and so for a single task. A request can have 1.5 MiB.
 _BATCH_BYTES = 1024 * 1024
 # Seconds between two checks of the leadership while the leader waits for answers.
 _CHECK_SECONDS = 1.0
@@ -103,24 +103,52 @@ class Round:
         self._revision = result.revision
         return result.revision
 
-    def _read_tasks(self) -> None:
+    def _read_inboxes(self) -> dict[str, bytes]:
+        """Return the value that each inbox has under this name, from this round or an earlier one."""
+        values = {}
         for entry in self._store.range("inbox/"):
             hotkey, _, name = entry.key.removeprefix(b"inbox/").decode(errors="replace").partition("/")
-            if name == self._name and entry.value.startswith(self._header):
-                self.tasks[hotkey] = entry.value.removeprefix(self._header)
+            if name == self._name:
+                values[hotkey] = entry.value
+        return values
 
     def _send(self, tasks: Mapping[str, bytes]) -> None:
-        batch: list[Put] = []
+        """Give their tasks to the miners that have none in this round. A closed round gets no more tasks."""
+        stored = self._read_inboxes()
+        sent = {hotkey: value for hotkey, value in stored.items() if value.startswith(self._header)}
+        is_open = self._closed_at is None
+        wanted = {hotkey: self._header + task for hotkey, task in tasks.items() if is_open or hotkey in sent} | sent
+        self.tasks = {hotkey: value.removeprefix(self._header) for hotkey, value in wanted.items()}
+        try:
+            self._change_inboxes(stored, wanted)
+        except StoreError as error:
+            if error.kind != "quota":
+                raise
+            # Otherwise, the next round would continue this one, with the tasks that have filled the quota.
+            self._change_inboxes(self._read_inboxes(), {})
+            self.finish()
+            raise StoreError(
+                f"tasks: round {self.number} was withdrawn, because its {len(tasks)} tasks have "
+                f"{sum(map(len, tasks.values()))} bytes and do not fit: make them smaller, or raise the validators' "
+                f"quota in the Network's `store.limits` ({error})",
+                kind="quota",
+            ) from None
+
+    def _change_inboxes(self, stored: Mapping[str, bytes], wanted: Mapping[str, bytes]) -> None:
+        """Replace the `stored` values with the `wanted` ones. The changes that free space come first."""
+        changed = [hotkey for hotkey in {**wanted, **stored} if stored.get(hotkey) != wanted.get(hotkey)]
+        changed.sort(key=lambda hotkey: len(wanted.get(hotkey, b"")) - len(stored.get(hotkey, b"")))
+        batch: list[Put | Delete] = []
         size = 0
-        for hotkey, task in tasks.items():
-            if len(batch) == _OPERATIONS_MAX or (batch and size + len(task) > _BATCH_BYTES):
+        for hotkey in changed:
+            key, value = f"inbox/{hotkey}/{self._name}", wanted.get(hotkey, b"")
+            if len(batch) == _OPERATIONS_MAX or (batch and size + len(value) > _BATCH_BYTES):
                 self._leader.transaction(then=batch)
                 batch, size = [], 0
-            batch.append(Put(f"inbox/{hotkey}/{self._name}", self._header + task))
-            size += len(task)
+            batch.append(Put(key, value) if hotkey in wanted else Delete(key))
+            size += len(value)
         if batch:
             self._leader.transaction(then=batch)
-        self.tasks |= tasks
 
     def _read_answers(self, keys: set[bytes]) -> Entries:
         """Return the entries of those keys that have an answer to this round."""
@@ -181,12 +209,16 @@ def start_round(leader: Leader, name: str, tasks: Mapping[str, bytes | str]) -> 
         name: The kind of work, in letters, digits, `.`, `-` and `_`. Miners pass the same name to `tasks`.
         tasks: The task of each miner, by hotkey. Each can have 1 MiB, and all must fit into the validator's quota.
 
+    Raises:
+        StoreError: The leadership or the store is lost, or the tasks exceed the quota. A round that exceeds it is
+            withdrawn, so the next call starts a new one.
+
     """
     if not isinstance(leader, Leader):
         raise ArgumentError(f"leader: `{leader!r}` is not a `Leader`: use `with store.leadership(name) as leader:`")
     if not isinstance(tasks, Mapping) or not all(isinstance(hotkey, str) for hotkey in tasks):
         raise ArgumentError(f"tasks: `{tasks!r:.100}` is invalid: use a dict with a task for each hotkey")
-    new = {_arguments.address("tasks", hotkey): _bytes("tasks", task) for hotkey, task in tasks.items()}
+    new = {_arguments.address("tasks", hotkey): _checked_task(hotkey, task) for hotkey, task in tasks.items()}
     key = _RECORD.format(_checked(name))
     entry = leader._claim.store.entry(key)
     try:
@@ -198,12 +230,9 @@ def start_round(leader: Leader, name: str, tasks: Mapping[str, bytes | str]) -> 
     round_._revision = entry.revision if entry else 0
     if is_new:
         round_._record("open")
-    else:
-        round_._read_tasks()
     if last.phase == "closed":
         round_._closed_at = round_._revision
-        return round_
-    round_._send({hotkey: task for hotkey, task in new.items() if hotkey not in round_.tasks})
+    round_._send(new)
     return round_
 
 
@@ -228,12 +257,19 @@ class Task:
             StoreError: The store refused the answer, for example because it exceeds the quota (default: 64 KiB).
 
         """
-        put = Put(self._key, self._header + _bytes("data", data))
+        answer = _bytes("data", data)
+        put = Put(self._key, self._header + answer)
         while True:
             try:
                 if self._write(put):
                     return
             except StoreError as error:  # noqa: PERF203
+                if error.kind == "quota":
+                    raise StoreError(
+                        f"data: an answer of {len(answer)} bytes does not fit: answer with `mycelium.downloads.link` "
+                        f"instead, or delete other keys of this miner ({error})",
+                        kind="quota",
+                    ) from None
                 if error.kind not in ("unavailable", "timeout", "rate_limited"):
                     raise
                 _log.warning("cannot answer yet: %s", error)
@@ -266,18 +302,22 @@ def tasks(store: Store, name: str) -> Iterator[Task]:
 def _follow_inbox(store: Store, name: str) -> Iterator[Task]:
     hotkey = None
     last_revision = 0
+    last_error = None
     while True:
         try:
             hotkey = hotkey or store._sidecar().status().hotkey
             inbox, answer_key = f"inbox/{hotkey}/{name}", f"miners/{hotkey}/{name}"
             result = store.transaction(then=[Get(inbox), Get(answer_key), Get(_RECORD.format(name))])
+            last_error = None
             found, answers, records = result.entries
             if not found or not records or found[0].revision == last_revision:
                 with store.watch(inbox, after=result.revision) as events:
                     next(events, None)
                 continue
         except (SidecarError, StoreError) as error:
-            _log.warning("cannot read the inbox: %s", error)
+            if str(error) != last_error:
+                _log.warning("cannot read the inbox: %s", error)
+            last_error = str(error)
             time.sleep(_RETRY_SECONDS)
             continue
         last_revision = found[0].revision
@@ -286,6 +326,17 @@ def _follow_inbox(store: Store, name: str) -> Iterator[Task]:
         is_open = records[0].revision < found[0].revision
         if is_open and not (answers and answers[0].value.startswith(task._header)):
             yield task
+
+
+def _checked_task(hotkey: str, task: bytes | str) -> bytes:
+    field = f"tasks[{hotkey!r}]"
+    encoded = _bytes(field, task)
+    if len(encoded) > _BATCH_BYTES:
+        raise ArgumentError(
+            f"{field}: the task has {len(encoded)} bytes, and the limit is {_BATCH_BYTES}: "
+            "send a `mycelium.downloads.link` instead"
+        )
+    return encoded
 
 
 def _checked(name: str) -> str:
