@@ -139,6 +139,8 @@ def run(step: Step) -> None:
         logs = HOME / "cluster-mycelium-test/logs"
         if logs.exists():
             subprocess.run(["cp", "-rT", logs, LOGS / step.name], check=False)
+            for pod in logs.parent.glob("nodes/*/logs/mycelium-system_*"):
+                subprocess.run(["cp", "-r", pod, LOGS / step.name], check=False)
         step.run(CLUSTER, "down")
 
 
