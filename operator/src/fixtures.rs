@@ -192,3 +192,11 @@ where
     [Event::Init].into_iter().chain(all).chain([Event::InitDone]).for_each(|event| watched.handle(&event, |_| {}));
     watched
 }
+
+/// Adds an object to a store, as its watch would.
+pub(crate) fn add_to<K>(watched: &Watched<K>, object: K)
+where
+    K: kube::Resource<DynamicType = ()> + Clone,
+{
+    watched.handle(&Event::Apply(kube::core::DeserializeGuard(Ok(object))), |_| {});
+}

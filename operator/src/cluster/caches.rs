@@ -9,7 +9,7 @@
 //! versions. A reconcile therefore always sees the writes of the previous reconcile. Only decisions that cannot be
 //! undone, such as handing over a hotkey, read from the API server.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, HashSet, VecDeque};
 use std::fmt::Debug;
 
 use crds::v1alpha1::HotkeyReservation;
@@ -32,6 +32,9 @@ mod fields;
 
 pub(crate) use facts::{Reserved, StoredRecord};
 pub(crate) use fields::{Live, controller};
+
+/// Number of deletions that each cache remembers. They only have to outlast the writes that are in flight.
+const DELETIONS_MAX: usize = 1000;
 
 /// A resource kind that the operator caches.
 pub(crate) trait Cached:
@@ -125,6 +128,9 @@ struct Content<F> {
     /// The objects seen so far in the list that the watch is reading. When the list is complete, all other entries are
     /// removed.
     listed: HashSet<Key>,
+    /// The latest deletions, with their resource versions. The response to an earlier write can still arrive, and no
+    /// event would remove that object again.
+    deletions: VecDeque<(Key, u64)>,
 }
 
 #[derive(Clone)]
@@ -148,7 +154,8 @@ pub(crate) enum CacheEvent<'a, K> {
 
 impl<K: Cached> Default for Cache<K> {
     fn default() -> Self {
-        Self { content: Mutex::new(Content { entries: BTreeMap::new(), listed: HashSet::new() }), read: SetOnce::new() }
+        let content = Content { entries: BTreeMap::new(), listed: HashSet::new(), deletions: VecDeque::new() };
+        Self { content: Mutex::new(content), read: SetOnce::new() }
     }
 }
 
@@ -156,7 +163,12 @@ impl<K: Cached> Cache<K> {
     /// Applies a watch event, and calls `notify` if the change needs a reconcile.
     pub(crate) fn handle(&self, event: &Event<K>, notify: impl Fn(CacheEvent<'_, K>)) {
         match event {
-            Event::Init => self.content.lock().listed.clear(),
+            Event::Init => {
+                let mut content = self.content.lock();
+                content.listed.clear();
+                // If the cluster was restored from a backup, the list has older versions of deleted objects.
+                content.deletions.clear();
+            }
             Event::InitApply(object) => {
                 self.content.lock().listed.insert(key(object));
                 if self.insert(object, None) {
@@ -188,6 +200,8 @@ impl<K: Cached> Cache<K> {
                 let gone = content.entries.get(&key).is_some_and(|entry| entry.version <= version);
                 if gone {
                     content.entries.remove(&key);
+                    content.deletions.push_front((key, version));
+                    content.deletions.truncate(DELETIONS_MAX);
                 }
                 drop(content);
                 if gone {
@@ -220,8 +234,8 @@ impl<K: Cached> Cache<K> {
         }
     }
 
-    /// Stores an object unless a newer version is cached. Returns whether the object may contain a change that no
-    /// reconcile has seen.
+    /// Stores an object unless a newer version is cached, or has been deleted. Returns whether the object may contain a
+    /// change that no reconcile has seen.
     fn insert(&self, object: &K, applied: Option<u64>) -> bool {
         let (key, version) = (key(object), version(object));
         let known = |entry: &Entry<K::Facts>| entry.version != 0 && entry.version == version;
@@ -243,6 +257,9 @@ impl<K: Cached> Cache<K> {
                 changed
             }
             None => {
+                if content.deletions.iter().any(|(deleted, at)| *at > version && *deleted == key) {
+                    return false;
+                }
                 content.entries.insert(key, entry);
                 true
             }
@@ -322,6 +339,45 @@ mod tests {
         let spec = json!({ "ports": [{ "port": port }] });
         let meta = json!({ "name": name, "namespace": "default", "resourceVersion": version });
         serde_json::from_value(json!({ "metadata": meta, "spec": spec })).unwrap()
+    }
+
+    #[test]
+    fn a_late_response_does_not_bring_back_a_deleted_object() {
+        let cache = Cache::<Service>::default();
+        for round in 1..=10_000 {
+            let name = format!("axon-{}", round % 3000);
+            let at = |step: u32| service(&name, 10 * round + step, 1);
+            cache.handle(&Event::Apply(at(0)), |_| {});
+            cache.handle(&Event::Apply(at(1)), |_| {});
+            cache.handle(&Event::Delete(at(2)), |_| {});
+            cache.put(&at(1));
+            cache.applied(&at(1), 7);
+            assert!(cache.get("default", &name).is_none(), "round {round}");
+        }
+    }
+
+    #[test]
+    fn an_object_that_exists_is_stored_after_a_deletion_event() {
+        // A watch also reports a deletion when an object loses its labels, and the object then keeps that version.
+        for version in [6, 7] {
+            let cache = Cache::<Service>::default();
+            cache.handle(&Event::Apply(service("axon-a", 4, 1)), |_| {});
+            cache.handle(&Event::Delete(service("axon-a", 6, 1)), |_| {});
+            cache.put(&service("axon-a", version, 1));
+            cache.put(&service("axon-b", 5, 1));
+            assert_eq!(cache.with_prefix("default", "axon").len(), 2);
+        }
+    }
+
+    #[test]
+    fn a_list_brings_back_a_deleted_object() {
+        let cache = Cache::<Service>::default();
+        let at = |version| service("axon-a", version, 1);
+        for event in [Event::Apply(at(5)), Event::Delete(at(6)), Event::Init, Event::InitApply(at(5)), Event::InitDone]
+        {
+            cache.handle(&event, |_| {});
+        }
+        assert!(cache.get("default", "axon-a").is_some());
     }
 
     #[test]

@@ -71,10 +71,15 @@ where
         }
     }
 
-    /// Stores the response to a write, so that the next reconcile starts from it.
+    /// Stores the response to a write, so that the next reconcile starts from it. The operator creates none of these
+    /// objects, so one that is not in the store has been deleted since.
     pub(crate) fn put(&self, mut object: K) {
         strip(object.meta_mut());
-        self.handle(&watcher::Event::Apply(DeserializeGuard(Ok(object))), |_| {});
+        let object = DeserializeGuard(Ok(object));
+        let mut writer = self.writer.lock();
+        if self.store.get(&ObjectRef::from_obj(&object)).is_some_and(|known| version(&*known) <= version(&object)) {
+            writer.apply_watcher_event(&watcher::Event::Apply(object));
+        }
     }
 
     /// Returns the reflector store, for a controller to read from.
@@ -273,6 +278,14 @@ mod tests {
         assert!(triggers(&networks, 6), "the reconcile that wrote version 7 had read version 5");
         assert_eq!(stored_version(&networks), 7);
         assert!(!triggers(&networks, 7), "the operator's own write is not a change");
+    }
+
+    #[test]
+    fn a_late_response_does_not_bring_back_a_deleted_object() {
+        let networks = fixtures::watched(vec![network(5)]);
+        networks.handle(&watcher::Event::Delete(DeserializeGuard(Ok(network(7)))), |_| {});
+        networks.put(network(6));
+        assert!(networks.store.is_empty());
     }
 
     #[test]

@@ -141,6 +141,7 @@ impl World {
     async fn reconcile(&self, workload: &Value) -> Vec<String> {
         self.sync_caches();
         let workload: Guarded<Validator> = serde_json::from_value(workload.clone()).unwrap();
+        self.ctx.stores.validators.handle(&kube_runtime::watcher::Event::Apply(workload.clone()), |_| {});
         reconcile(&workload, &self.ctx).await.unwrap();
         let mut writes = self.server.take_writes();
         writes.retain(|write| !write.contains("/events"));
@@ -301,7 +302,8 @@ async fn only_the_key_takes_a_hotkey_and_only_from_a_workload_that_has_never_pro
                 .forget(&crate::model::workload::WorkloadKey { name: "other".into(), ..crate::fixtures::key() });
             world.settle_at(OTHER).await;
         }
-        world.ctx.stores.validators.put(serde_json::from_value(world.server.get(OTHER).unwrap()).unwrap());
+        let other = serde_json::from_value(world.server.get(OTHER).unwrap()).unwrap();
+        crate::fixtures::add_to(&world.ctx.stores.validators, other);
         put("v1-hotkey", file);
         world.server.put(VALIDATOR, written(|_| {}));
         world.settle().await;

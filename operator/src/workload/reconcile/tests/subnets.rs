@@ -7,7 +7,7 @@ impl World {
     async fn with_second_subnet(self) -> Self {
         let mut second = network();
         (second.metadata.name, second.spec.netuid) = (Some("second".into()), 2);
-        self.ctx.stores.networks.put(second);
+        crate::fixtures::add_to(&self.ctx.stores.networks, second);
         let version = self.ctx.versions.lock()["default"].clone();
         self.ctx.set_network_version("second", version);
         let mut workload = other();
