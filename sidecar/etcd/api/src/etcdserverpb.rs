@@ -75,6 +75,10 @@ pub struct RangeRequest {
     /// greater create revisions will be filtered away.
     #[prost(int64, tag = "13")]
     pub max_create_revision: i64,
+    /// skip_count allows the server to stop after the returned keys. The response's count is then unspecified.
+    /// etcd has no such field, and ignores it.
+    #[prost(bool, tag = "1000")]
+    pub skip_count: bool,
 }
 /// Nested message and enum types in `RangeRequest`.
 pub mod range_request {

@@ -43,7 +43,8 @@ impl KeysClient {
     pub async fn page(&mut self, range: &KeyRange, after: Option<&[u8]>) -> Result<Vec<ListedKey>, Status> {
         let (first, range_end) = range.clone().into_parts();
         let key = after.map_or(first, |after| [after, &[0]].concat());
-        let mut request = RangeRequest { key, range_end, limit: PAGE_KEYS, ..RangeRequest::default() };
+        let mut request =
+            RangeRequest { key, range_end, limit: PAGE_KEYS, skip_count: true, ..RangeRequest::default() };
         loop {
             match in_time(self.0.range(request.clone())).await {
                 // The page exceeds the store's limit or this client's, so retry with fewer keys.

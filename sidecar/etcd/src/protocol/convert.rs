@@ -76,6 +76,7 @@ pub(crate) fn range(request: pb::RangeRequest) -> Result<Range, Status> {
         max_mod_revision: request.max_mod_revision,
         min_create_revision: request.min_create_revision,
         max_create_revision: request.max_create_revision,
+        skip_count: request.skip_count,
     })
 }
 

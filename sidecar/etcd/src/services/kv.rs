@@ -95,7 +95,7 @@ impl Api {
         if !is_serializable {
             self.0.confirm_read().await?;
         }
-        self.admit_scan(&caller, &uses).await?;
+        self.admit_read(&caller, &range).await;
         self.start_read().await?;
         // Returns the size of the result, and the result itself if `fits` accepts that size.
         let read = |fits: fn(u64) -> bool| {
@@ -147,7 +147,10 @@ impl Api {
             // A read-only transaction needs no log entry.
             Command::Execute(transaction) if transaction.is_read_only() => {
                 self.0.confirm_read().await?;
-                self.admit_scan(&caller, &uses).await?;
+                match transaction.only_read() {
+                    Some(read) => self.admit_read(&caller, read).await,
+                    None => self.admit_scan(&caller, &uses).await?,
+                }
                 self.start_read().await?;
                 let cost = |keyspace: &Keyspace| keyspace.cost([&transaction], ENTRY_COST_MAX);
                 let bytes = self.read_as(&caller, &uses, cost)?;

@@ -4,6 +4,7 @@
 //! Scans therefore run one at a time, other tasks run between two scans, and the number of keys per request is limited.
 
 use sidecar_store::access::Use;
+use sidecar_store::keyspace::{Keyspace, Range};
 use tonic::Status;
 
 use crate::services::api::Api;
@@ -25,9 +26,29 @@ impl Api {
             Use::Keys { range, .. } if range.single().is_none() => Some(range),
             _ => None,
         });
-        let count = |max| self.0.read(|keyspace| keyspace.visited_keys(ranges.clone(), max));
-        if count(SCAN_KEYS) < SCAN_KEYS {
-            return Ok(());
+        let keys = self.wait_for_scan(caller, |keyspace, max| keyspace.visited_keys(ranges.clone(), max)).await;
+        if keys > KEYS_MAX && ranges.count() > 1 {
+            return Err(Status::resource_exhausted(format!(
+                "the ranges of the request have more than {KEYS_MAX} keys together: use fewer or smaller ranges"
+            )));
+        }
+        Ok(())
+    }
+
+    /// Like [`Self::admit_scan`] for a single read, which is only charged for the part of its range that it visits.
+    pub(crate) async fn admit_read(&self, caller: &Caller, read: &Range) {
+        if read.range.single().is_none() {
+            self.wait_for_scan(caller, |keyspace, max| keyspace.visited_by(read, max)).await;
+        }
+    }
+
+    /// Waits for the turn of a request, and returns the number of keys that it visits. `visited` counts them up to a
+    /// maximum.
+    async fn wait_for_scan(&self, caller: &Caller, visited: impl Fn(&Keyspace, usize) -> usize) -> usize {
+        let count = |max| self.0.read(|keyspace| visited(keyspace, max));
+        let keys = count(SCAN_KEYS);
+        if keys < SCAN_KEYS {
+            return keys;
         }
         let _external_turn = if self.1.is_some() { Some(self.0.shares.scans.lock().await) } else { None };
         let _turn = self.0.scans.lock().await;
@@ -36,11 +57,6 @@ impl Api {
         if self.1.is_some() {
             self.count_steps(caller, 1 + keys / SCAN_KEYS);
         }
-        if keys > KEYS_MAX && ranges.count() > 1 {
-            return Err(Status::resource_exhausted(format!(
-                "the ranges of the request have more than {KEYS_MAX} keys together: use fewer or smaller ranges"
-            )));
-        }
-        Ok(())
+        keys
     }
 }

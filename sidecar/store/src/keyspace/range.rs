@@ -5,7 +5,7 @@ use std::ops::Bound::{self, Excluded, Included, Unbounded};
 
 use serde::{Deserialize, Serialize};
 
-use super::history::Version;
+use super::history::{History, Version};
 use super::request::{KeyValue, Range, RangeOutput, SortOrder, SortTarget};
 use super::{Key, Keyspace, KeyspaceError, count, wide};
 
@@ -143,11 +143,28 @@ impl Keyspace {
         range: &KeyRange,
         revision: i64,
     ) -> impl Iterator<Item = (&'a Key, &'a Version)> + use<'a> {
-        let is_current = revision <= 0 || revision >= self.revision;
-        self.keys.range::<[u8], _>(range.bounds()).filter_map(move |(key, history)| {
-            let version = if is_current { history.latest() } else { history.at(revision) };
-            version.map(|version| (key, version))
+        self.keys
+            .range::<[u8], _>(range.bounds())
+            .filter_map(move |(key, history)| Some((key, self.version_at(history, revision)?)))
+    }
+
+    fn version_at<'a>(&self, history: &'a History, revision: i64) -> Option<&'a Version> {
+        if revision <= 0 || revision >= self.revision { history.latest() } else { history.at(revision) }
+    }
+
+    /// Visits the keys of a read by name, in the read's direction. Each has its version if the read's filters accept it.
+    fn visit<'a>(&'a self, request: &Range) -> impl Iterator<Item = (&'a Key, Option<&'a Version>)> {
+        let mut keys = self.keys.range::<[u8], _>(request.range.bounds());
+        let is_reversed = request.is_by_name() && request.sort_order == SortOrder::Descend;
+        std::iter::from_fn(move || {
+            let (key, history) = if is_reversed { keys.next_back() } else { keys.next() }?;
+            Some((key, self.version_at(history, request.revision).filter(|version| request.matches(version))))
         })
+    }
+
+    /// The keys that pass the filters of a read, by name.
+    fn matching<'a>(&'a self, request: &Range) -> impl Iterator<Item = (&'a Key, &'a Version)> {
+        self.visit(request).filter_map(|(key, version)| Some((key, version?)))
     }
 
     /// Like [`Self::range`], for a request that was checked.
@@ -184,9 +201,8 @@ impl Keyspace {
         let bytes = |(key, version): (&Key, &Version)| size(key, &version.value);
         if request.count_only {
             0
-        } else if request.is_in_order() {
-            let matching = self.existing(&request.range, request.revision).filter(|entry| request.matches(entry.1));
-            matching.take(request.keys_max()).map(bytes).sum()
+        } else if request.is_by_name() {
+            self.matching(request).take(request.keys_max()).map(bytes).sum()
         } else {
             self.select(request).found.into_iter().map(bytes).sum()
         }
@@ -198,28 +214,39 @@ impl Keyspace {
         ranges.flat_map(|range| self.keys.range::<[u8], _>(range.bounds())).take(max).count()
     }
 
-    fn select(&self, request: &Range) -> Selection<'_> {
-        let mut existing = self.existing(&request.range, request.revision);
-        if request.count_only {
-            return Selection { found: Vec::new(), more: false, count: count(existing.count()) };
+    /// Like [`Self::visited_keys`] for one read, which may end before its range does.
+    pub fn visited_by(&self, request: &Range, max: usize) -> usize {
+        if request.needs_count() || !request.is_by_name() {
+            return self.visited_keys(std::iter::once(&request.range), max);
         }
-        // If the requested order is the map's order, only the keys that are returned have to be collected.
-        let (limit, is_in_order) = (request.keys_max(), request.is_in_order());
-        let (mut found, mut matching, mut total) = (Vec::new(), 0, 0);
-        for entry in &mut existing {
-            total += 1;
-            if request.matches(entry.1) {
-                matching += 1;
-                if !is_in_order || matching <= limit {
-                    found.push(entry);
-                }
+        let (mut visited, mut matching) = (0, 0);
+        for (_, version) in self.visit(request).take(max) {
+            visited += 1;
+            matching += usize::from(version.is_some());
+            if matching > request.keys_max() {
+                break;
             }
         }
-        if !is_in_order {
-            sort(&mut found, request.sort_target, request.sort_order);
-            found.truncate(limit);
+        visited
+    }
+
+    fn select(&self, request: &Range) -> Selection<'_> {
+        let total = if request.needs_count() { self.existing(&request.range, request.revision).count() } else { 0 };
+        if request.count_only {
+            return Selection { found: Vec::new(), more: false, count: count(total) };
         }
-        Selection { found, more: matching > limit, count: count(total) }
+        let limit = request.keys_max();
+        let mut found: Vec<_>;
+        if request.is_by_name() {
+            // One further key shows whether there are more.
+            found = self.matching(request).take(limit.saturating_add(1)).collect();
+        } else {
+            found = self.matching(request).collect();
+            sort(&mut found, request.sort_target, request.sort_order);
+        }
+        let more = found.len() > limit;
+        found.truncate(limit);
+        Selection { found, more, count: count(total) }
     }
 }
 
@@ -269,8 +296,13 @@ impl Range {
         usize::try_from(self.limit).ok().filter(|limit| *limit > 0).unwrap_or(usize::MAX)
     }
 
-    fn is_in_order(&self) -> bool {
-        self.sort_target == SortTarget::Key && self.sort_order != SortOrder::Descend
+    /// Whether the keys are returned in the order of the map, or in the reverse order.
+    fn is_by_name(&self) -> bool {
+        self.sort_target == SortTarget::Key
+    }
+
+    fn needs_count(&self) -> bool {
+        self.count_only || !self.skip_count
     }
 
     fn matches(&self, version: &Version) -> bool {

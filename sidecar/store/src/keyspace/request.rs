@@ -122,6 +122,10 @@ pub struct Range {
     pub max_mod_revision: i64,
     pub min_create_revision: i64,
     pub max_create_revision: i64,
+    /// Whether the client ignores [`RangeOutput::count`], so that a page need not visit the rest of the range. This is
+    /// no part of the log's format, so a transaction that changes keys always counts.
+    #[serde(skip)]
+    pub skip_count: bool,
 }
 
 impl Range {
@@ -139,6 +143,7 @@ impl Range {
             max_mod_revision: 0,
             min_create_revision: 0,
             max_create_revision: 0,
+            skip_count: false,
         }
     }
 }
@@ -251,6 +256,6 @@ pub struct RangeOutput {
     pub keys: Vec<KeyValue>,
     /// Whether the limit left out keys.
     pub more: bool,
-    /// Number of keys in the range, before filters and limit.
+    /// Number of keys in the range, before filters and limit. Unspecified with [`Range::skip_count`].
     pub count: i64,
 }

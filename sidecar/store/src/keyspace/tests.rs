@@ -99,6 +99,29 @@ fn range_notation_is_that_of_etcd() {
 }
 
 #[test]
+fn page_without_a_count_visits_only_its_own_keys() {
+    let mut keyspace = Keyspace::default();
+    for key in ["a", "b", "c", "d", "e", "f", "g", "h"] {
+        apply(&mut keyspace, Operation::Put(put(key, "")));
+    }
+    apply(&mut keyspace, delete("g"));
+    let page = Range { limit: 2, skip_count: true, ..Range::new(all()) };
+    let check = |read: Range, expected: &[&str], visited| {
+        assert_eq!(names(&keyspace, &read), expected);
+        assert_eq!(keyspace.visited_by(&read, usize::MAX), visited, "{read:?}");
+        let counted = keyspace.range(&Range { skip_count: false, ..read.clone() }).unwrap();
+        assert_eq!((keyspace.range(&read).unwrap().more, counted.count), (counted.more, 7));
+    };
+    check(page.clone(), &["a", "b"], 3);
+    // Deleted and filtered keys cost time too.
+    check(Range { sort_order: SortOrder::Descend, ..page.clone() }, &["h", "f"], 4);
+    check(Range { min_mod_revision: 100, ..page.clone() }, &[], 8);
+    check(Range { sort_target: SortTarget::ModRevision, ..page.clone() }, &["a", "b"], 8);
+    check(Range { count_only: true, ..page.clone() }, &[], 8);
+    check(Range { skip_count: false, ..page }, &["a", "b"], 8);
+}
+
+#[test]
 fn size_of_a_read_is_known_before() {
     let mut keyspace = Keyspace::default();
     for key in ["a", "b", "c"] {

@@ -7,7 +7,8 @@ use std::collections::BTreeSet;
 
 use super::history::Version;
 use super::request::{
-    Compare, CompareResult, CompareTarget, Delete, Operation, OperationOutput, Put, Transaction, TransactionOutput,
+    Compare, CompareResult, CompareTarget, Delete, Operation, OperationOutput, Put, Range, Transaction,
+    TransactionOutput,
 };
 use super::writers::{Author, Usage, Writer};
 use super::{Key, KeyRange, Keyspace, KeyspaceError, count};
@@ -28,6 +29,14 @@ impl Transaction {
             Operation::Put(_) | Operation::Delete(_) => false,
             Operation::Transaction(nested) => nested.is_read_only(),
         })
+    }
+
+    /// Returns the read, if the transaction contains nothing else.
+    pub fn only_read(&self) -> Option<&Range> {
+        match (&self.compare[..], &self.success[..], &self.failure[..]) {
+            ([], [Operation::Range(read)], []) => Some(read),
+            _ => None,
+        }
     }
 
     /// Whether an operation of either branch can add data.

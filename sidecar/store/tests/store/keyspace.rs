@@ -231,6 +231,7 @@ fn reads() -> impl Strategy<Value = Range> {
             max_mod_revision: filters.1,
             min_create_revision: filters.2,
             max_create_revision: filters.3,
+            skip_count: false,
         },
     )
 }
