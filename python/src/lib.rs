@@ -6,10 +6,11 @@
 //! - `extrinsic` handles extrinsics that a Python keypair signs, and `submission` submits weights with a journal.
 //! - `sidecar` is the client for the pod's sidecar, and `store` is the client for the store.
 //! - `convert` converts neurons to Python values, and `errors` creates exceptions.
-//! - `runtime` runs futures without blocking other Python threads. `exit` and `fork` let the process exit or fork
-//!   safely meanwhile.
+//! - `runtime` runs futures without blocking other Python threads, and `call` lets asyncio await them. `exit` and
+//!   `fork` let the process exit or fork safely meanwhile.
 
 mod auth;
+mod call;
 mod chain;
 mod connection;
 mod convert;
@@ -33,6 +34,8 @@ mod _native {
         RequestClaim, RequestReceiver, SymmetricKey, btauth_headers, encrypted_headers, new_nonce, new_private_key,
         offer_key, plain_headers,
     };
+    #[pymodule_export]
+    use crate::call::{Call, Inbox};
     #[pymodule_export]
     use crate::chain::{ChainClient, ChainHeads, endpoint_url};
     #[pymodule_export]

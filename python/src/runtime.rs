@@ -124,13 +124,17 @@ impl CancelToken {
     }
 }
 
-/// Cancels a task when the waiting thread stops waiting.
-struct Cancel(AbortHandle);
+/// Cancels a task when its caller stops waiting.
+pub(crate) struct Cancel(pub(crate) AbortHandle);
 
 impl Drop for Cancel {
     fn drop(&mut self) {
         self.0.abort();
     }
+}
+
+pub(crate) fn panicked() -> PyErr {
+    PyRuntimeError::new_err("internal error: a task has panicked, see its message above")
 }
 
 /// Writes a message to Python's logger `mycelium`, without waiting for the interpreter.
@@ -175,9 +179,7 @@ pub(crate) fn wait<T: Send + 'static>(py: Python<'_>, work: impl Future<Output =
             {
                 return Err(PyRuntimeError::new_err("the call was cancelled"));
             }
-            Err(RecvTimeoutError::Disconnected) => {
-                return Err(PyRuntimeError::new_err("internal error: a task has panicked, see its message above"));
-            }
+            Err(RecvTimeoutError::Disconnected) => return Err(panicked()),
             Err(RecvTimeoutError::Timeout) => exit::call_python(py, || py.check_signals())?,
         }
     }

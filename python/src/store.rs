@@ -27,15 +27,15 @@ pub(crate) use self::connection::StoreFailure;
 use self::connection::{Connection, innermost};
 pub(crate) use self::lease::StoreLease;
 use self::watch::Watch;
+use crate::call::Call;
 use crate::errors::{ArgumentError, of_store};
 use crate::exit;
-use crate::runtime::wait;
 use crate::sidecar::duration;
 
 /// Key, value, revision, revision of the creation, version and lease.
 type EntryFields = (Vec<u8>, Vec<u8>, i64, i64, i64, Option<i64>);
 
-/// The entries that an operation has read, and the number of keys that it has deleted or that its range has.
+/// The entries that an operation has read, and the number of keys that it has deleted or counted.
 type OperationResult = (Vec<EntryFields>, i64);
 
 /// Whether a transaction's conditions were true, the revision of the store, and the result of each operation.
@@ -124,40 +124,39 @@ impl StoreClient {
     }
 
     /// Executes `then` if all conditions are true, and else `otherwise`.
-    fn execute(
-        &self,
-        py: Python<'_>,
-        when: Vec<Condition>,
-        then: Vec<Operation>,
-        otherwise: Vec<Operation>,
-    ) -> PyResult<Outcome> {
-        let response = self.send(py, transaction(when, then, otherwise)?)?;
-        let revision = response.header.map_or(0, |header| header.revision);
-        Ok(outcome(response, revision))
+    fn execute(&self, when: Vec<Condition>, then: Vec<Operation>, otherwise: Vec<Operation>) -> PyResult<Call> {
+        let sent = send(self.0.clone(), transaction(when, then, otherwise)?);
+        Ok(call(async move {
+            let response = sent.await?;
+            let revision = response.header.map_or(0, |header| header.revision);
+            Ok(outcome(response, revision))
+        }))
     }
 
     /// Like `execute`, but returns `None` and runs neither branch unless all conditions in `guard` are true.
     fn execute_guarded(
         &self,
-        py: Python<'_>,
         guard: Vec<Condition>,
         when: Vec<Condition>,
         then: Vec<Operation>,
         otherwise: Vec<Operation>,
-    ) -> PyResult<Option<Outcome>> {
+    ) -> PyResult<Call> {
         let nested = RequestOp { request: Some(Request::RequestTxn(transaction(when, then, otherwise)?)) };
         let guarded = TxnRequest { success: vec![nested], ..transaction(guard, Vec::new(), Vec::new())? };
-        let mut response = self.send(py, guarded)?;
-        let revision = response.header.map_or(0, |header| header.revision);
-        match response.responses.pop().and_then(|operation| operation.response) {
-            Some(Response::ResponseTxn(nested)) => Ok(Some(outcome(nested, revision))),
-            _ => Ok(None),
-        }
+        let sent = send(self.0.clone(), guarded);
+        Ok(call(async move {
+            let mut response = sent.await?;
+            let revision = response.header.map_or(0, |header| header.revision);
+            match response.responses.pop().and_then(|operation| operation.response) {
+                Some(Response::ResponseTxn(nested)) => Ok(Some(outcome(nested, revision))),
+                _ => Ok(None),
+            }
+        }))
     }
 
     /// Requests a lease of `ttl` seconds.
-    fn grant_lease(&self, py: Python<'_>, ttl: i64) -> PyResult<StoreLease> {
-        StoreLease::grant(py, self.0.clone(), ttl)
+    fn grant_lease(&self, ttl: i64) -> Call {
+        call(StoreLease::grant(self.0.clone(), ttl))
     }
 
     /// Starts to follow the changes of a range after a revision, or from now on, for `deadline` seconds. Does not wait
@@ -167,18 +166,20 @@ impl StoreClient {
     }
 }
 
-impl StoreClient {
-    fn send(&self, py: Python<'_>, request: TxnRequest) -> PyResult<TxnResponse> {
-        let connection = self.0.clone();
-        let is_repeatable = is_read_only(&request);
-        let sent = async move {
-            let sent = connection.call(request, is_repeatable, |channel, request| {
-                Box::pin(async move { KvClient::new(channel).max_decoding_message_size(usize::MAX).txn(request).await })
-            });
-            sent.await
-        };
-        Ok(wait(py, sent)?.map_err(|failure| failed(py, failure))?.into_inner())
-    }
+async fn send(connection: Arc<Connection>, request: TxnRequest) -> Result<TxnResponse, StoreFailure> {
+    let is_repeatable = is_read_only(&request);
+    let sent = connection.call(request, is_repeatable, |channel, request| {
+        Box::pin(async move { KvClient::new(channel).max_decoding_message_size(usize::MAX).txn(request).await })
+    });
+    Ok(sent.await?.into_inner())
+}
+
+/// Returns a call that raises the failure of `work` as a `StoreError`.
+fn call<T>(work: impl Future<Output = Result<T, StoreFailure>> + Send + 'static) -> Call
+where
+    T: for<'py> IntoPyObject<'py> + Send + 'static,
+{
+    Call::new(work, |py, result| result.map_err(|failure| failed(py, failure)))
 }
 
 fn failed(py: Python<'_>, failure: StoreFailure) -> PyErr {
@@ -226,6 +227,7 @@ fn request(operation: Operation) -> RequestOp {
                 sort_target: if by_age { SortTarget::Create } else { SortTarget::Key }.into(),
                 keys_only,
                 count_only,
+                skip_count: !count_only,
                 max_create_revision: created_until,
                 ..RangeRequest::default()
             })

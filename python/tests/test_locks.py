@@ -13,6 +13,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractContextManager, ExitStack
 from functools import partial
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -184,15 +185,15 @@ class CountedReads:
 
     def execute(self, *arguments):
         """Send a request, and count the keys in its response."""
-        outcome = self.client.execute(*arguments)
+        outcome = self.client.execute(*arguments).wait()
         self.keys.append(sum(len(entries) for entries, _ in outcome[2]))
-        return outcome
+        return SimpleNamespace(wait=lambda: outcome)
 
 
 def test_each_waiter_costs_the_same_in_a_long_queue(store: Store, address: str) -> None:
     def cost(waiters: int) -> tuple[int, int]:
         client = Store(address)
-        client._client = reads = CountedReads(client._client)
+        client._requests.client = reads = CountedReads(client._requests.client)
 
         def wait() -> None:
             with client.lock("a"):

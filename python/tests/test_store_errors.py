@@ -61,6 +61,23 @@ def test_miner_reads_large_ranges_and_is_told_about_its_quota() -> None:
         assert kind_of(lambda: [miner.store.lease(60) for _ in range(3)]) == "quota"
 
 
+@pytest.mark.parametrize("descending", [False, True])
+def test_page_costs_a_miner_one_request_however_large_the_range(descending):
+    limits = [
+        {"to": "validator", "keys": 20_000, "requests_per_second": 10**6},
+        {"to": "miner", "requests_per_second": 2},
+    ]
+    with Subnet(validators=[50_000], miners=1, store={"limits": limits}) as subnet:
+        validator, miner = subnet.members
+        for start in range(0, 15_000, 125):
+            validator.store.transaction(then=[Put(f"shared/{start + number:05}", "") for number in range(125)])
+        # A page that visited the whole range would count as 16 requests, and delay the next one by eight seconds.
+        store = Store(miner.directory / "store.sock", timeout=4)
+        for _ in range(3):
+            (entry,) = store.range("shared/", limit=1, descending=descending)
+            assert entry.key == (b"shared/14999" if descending else b"shared/00000")
+
+
 def test_limits_are_named_with_their_figures() -> None:
     with Subnet(validators=[50_000], miners=1) as subnet:
         validator, miner = subnet.members
@@ -117,18 +134,18 @@ def test_pages_follow_the_arguments_of_the_range(large_store: Store) -> None:
 
 @pytest.mark.parametrize("is_compacted", [False, True])
 def test_pages_show_one_revision(large_store: Store, monkeypatch: pytest.MonkeyPatch, is_compacted: bool) -> None:
-    read = large_store._read
+    read = large_store._requests.read
     changes: list[int] = []
 
-    def read_and_change(operation: Get) -> Entries:
-        page = read(operation)
+    async def read_and_change(operation: Get) -> Entries:
+        page = await read(operation)
         if not changes:
             changes.append(large_store.put(KEYS[500], "new"))
             for _ in range(40 if is_compacted else 0):
                 large_store.put("other", bytes(1_000_000))
         return page
 
-    monkeypatch.setattr(large_store, "_read", read_and_change)
+    monkeypatch.setattr(large_store._requests, "read", read_and_change)
     entries = large_store.range("a/")
     assert keys(entries) == KEYS
     # After a compaction, the range starts again at a newer revision.

@@ -3,7 +3,6 @@
 import asyncio
 import multiprocessing
 import re
-import threading
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -89,7 +88,6 @@ def test_asyncio_watch_is_released_however_it_ends(group, socket):
         await asyncio.to_thread(expect_watches, group, 0)
 
     asyncio.run(use())
-    until("the threads to end", lambda: all("iterator" not in one.name for one in threading.enumerate()) or None)
 
 
 def test_watch_that_ends_while_it_starts_is_released(group, socket):
@@ -120,7 +118,7 @@ class CountedWatches:
 def test_leader_and_candidate_keep_one_watch_each(group):
     stores = [Store(group.validators[0].directory / "store.sock") for _ in range(2)]
     for store in stores:
-        store._client = CountedWatches(store._client)
+        store._requests.client = CountedWatches(store._requests.client)
 
     def follow():
         with stores[1].leadership("quiet", ttl=1, timeout=DEADLINE_S):
@@ -131,10 +129,10 @@ def test_leader_and_candidate_keep_one_watch_each(group):
         expect_watches(group, 2)
         time.sleep(1.5)
         pool.shutdown(wait=False)
-        first_count = stores[0]._client.count
+        first_count = stores[0]._requests.client.count
         stores[0].delete("/locks/leadership/quiet/leader")
         successor.result(DEADLINE_S)
-    assert (first_count, stores[1]._client.count) == (1, 1)
+    assert (first_count, stores[1]._requests.client.count) == (1, 1)
     expect_watches(group, 0)
 
 
@@ -214,6 +212,7 @@ def test_backlog_of_changes_lets_other_tasks_run(tmp_path):
     async def read(store, seen):
         async for event in store.watch(prefix="", after=0):
             seen.append(event)
+            time.sleep(0.001)
 
     async def use(store):
         await store.transaction(then=[Put(str(number), "") for number in range(100)])

@@ -86,11 +86,17 @@ async def consume(iterator: Any) -> None:  # noqa: ANN401
         pass
 
 
+async def keep_reading(client):
+    while True:
+        await client.get("any")
+
+
 async def wait_with_asyncio() -> None:
     await asyncio.gather(
         consume(aio.connect(silent).follow_blocks()),
         consume(aio.Store(address, timeout=120).watch("never")),
         aio.connect(silent, timeout=600).get_block_number(),
+        keep_reading(aio.Store(address, timeout=120)),
     )
 
 
@@ -110,7 +116,7 @@ start(repeat, submit)
 start(repeat, submit)
 start(asyncio.run, wait_with_asyncio())
 store.lease(1).__enter__()
-while sum(thread.name == "mycelium-aio-iterator" for thread in threading.enumerate()) < 2:
+while aio.open_calls() < 4:
     time.sleep(0.01)
 submitting.wait()
 

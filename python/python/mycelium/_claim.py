@@ -139,7 +139,7 @@ class Claim:
             if self._lease is not None:
                 # If the store is unreachable, the lease expires by itself.
                 with suppress(StoreError):
-                    self._lease.revoke()
+                    self._lease.revoke().wait()
 
     def _wait_for_turn(self) -> tuple[StoreLease, Position, Entry]:
         """Wait through outages and expired leases. The first request fails if there is no store, as other calls do."""
@@ -164,7 +164,7 @@ class Claim:
     def _grant_lease(self) -> StoreLease:
         """Request a lease. `stop` does not interrupt that, because only the response says which lease to revoke."""
         self._cancellation.release()
-        self._lease = self.store._client.grant_lease(self._ttl)
+        self._lease = self.store._requests.client.grant_lease(self._ttl).wait()
         self._cancellation.hold()
         self._lease.keep()
         return self._lease
@@ -177,7 +177,7 @@ class Claim:
             if position.proof is not None:
                 # After an outage, the lease may be about to expire.
                 if lease.remaining < self._ttl / 2:
-                    lease.renew()
+                    lease.renew().wait()
                 return lease, position, position.proof
             if time.monotonic() >= self._deadline and (obstacle := self._queue.obstacle(lease)):
                 raise self._timed_out(obstacle)
@@ -234,9 +234,9 @@ class _Changes:
         if self._watch is None or self._watched != position.watched:
             self.close()
             self._watched = position.watched
-            self._watch = self._store._client.watch(*position.watched, position.revision, math.inf)
+            self._watch = self._store._requests.client.watch(*position.watched, position.revision, math.inf)
         try:
-            self._watch.wait(seconds)
+            self._watch.readable(seconds).wait()
         except StoreError:
             self.close()
             raise

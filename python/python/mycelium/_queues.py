@@ -21,6 +21,7 @@ from hashlib import sha256
 from typing import NamedTuple, Protocol
 from urllib.parse import quote
 
+from mycelium._calls import finish
 from mycelium._native import StoreLease
 from mycelium.errors import SidecarError, StoreError
 from mycelium.store import Compare, Entries, Entry, Get, Put, Store, _range
@@ -93,14 +94,14 @@ class LockQueue:
         return Position(self._own, result.revision, (self._own.key, b""))
 
     def confirm(self, lease: StoreLease, proof: Entry) -> Position:  # noqa: ARG002
-        entries = self._store._read(Get(proof.key))
+        entries = finish(self._store._requests.read(Get(proof.key)))
         return Position(proof if _contains(entries, proof) else None, entries.revision, (proof.key, b""))
 
     def has_news(self, lease: StoreLease) -> bool:  # noqa: ARG002
         return False
 
     def obstacle(self, lease: StoreLease) -> str | None:
-        oldest: list[Entry] = self._store._read(self._by_age(0, newest=False))
+        oldest: list[Entry] = finish(self._store._requests.read(self._by_age(0, newest=False)))
         if oldest and not _is_member(self._prefix, oldest[0]):
             oldest = self._members(0, None)
         if not oldest or oldest[0].lease == lease.id:
@@ -118,7 +119,8 @@ class LockQueue:
         """Read all keys below the name that were created up to a revision, and return the queue's, oldest first."""
         operation = Get(prefix=self._prefix, revision=revision)
         operation._created_until = until
-        members = [entry for entry in self._store._read_all(operation) if _is_member(self._prefix, entry)]
+        entries = finish(self._store._requests.read_all(operation))
+        members = [entry for entry in entries if _is_member(self._prefix, entry)]
         return sorted(members, key=lambda entry: entry.create_revision)
 
 

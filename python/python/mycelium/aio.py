@@ -9,14 +9,15 @@ import asyncio
 import math
 import os
 import threading
+import time
 import weakref
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, closing, suppress
 from functools import partial
 from typing import Any, Literal, ParamSpec, SupportsIndex, TypeVar
 
-from mycelium import connection, locks, metagraph, store, weights
-from mycelium._native import CancelToken, StoreWatch
+from mycelium import _inbox, connection, locks, metagraph, store, weights
+from mycelium._native import Call, CancelToken, StoreWatch
 from mycelium._threads import DaemonPool
 from mycelium.chain import fetch_nodes
 from mycelium.chain.models import Node
@@ -33,8 +34,12 @@ _Result = TypeVar("_Result")
 # Calls wait for the network most of the time, so many of them can run at once.
 _THREADS = 64
 
+# How long a task may read a backlog of changes before other tasks get a turn. A turn costs as much as ten changes.
+_TURN_SECONDS = 0.001
+
 _executor: DaemonPool
-_count_lock = threading.Lock()
+# Reentrant, because the garbage collector can end an abandoned call at any time.
+_count_lock = threading.RLock()
 _open_calls = 0
 
 
@@ -91,6 +96,15 @@ async def _run(executor: DaemonPool, function: Callable[[], _Result]) -> _Result
     finally:
         # As in `DaemonPool`, a traceback must not form a cycle with its future.
         del future
+
+
+async def _suspend(native: Call[_Result]) -> _Result:
+    """Wait for a native call without a thread."""
+    _count(1)
+    try:
+        return await _inbox.of_running_loop().wait(native)
+    finally:
+        _count(-1)
 
 
 def _own_thread() -> DaemonPool:
@@ -214,18 +228,20 @@ class Lease:
 
     async def renew(self) -> None:
         """Start the time of the lease again."""
-        await call(self.blocking.renew)
+        await _suspend(self.blocking._lease.renew())
 
     async def revoke(self) -> None:
         """End the lease now, and delete its keys."""
-        await call(self.blocking.revoke)
+        await _suspend(self.blocking._lease.revoke())
 
     async def __aenter__(self) -> "Lease":
         self.blocking.__enter__()
         return self
 
     async def __aexit__(self, *_: object) -> None:
-        await call(self.blocking.__exit__)
+        # After an error, the lease has ended, or ends by itself.
+        with suppress(StoreError):
+            await self.revoke()
 
 
 class Watch(AsyncIterator[store.Event]):
@@ -236,25 +252,26 @@ class Watch(AsyncIterator[store.Event]):
 
     def __init__(self, watch: StoreWatch) -> None:
         self._watch = watch
-        self._thread = _own_thread()
-        self._end_thread = weakref.finalize(self, self._thread.close)
+        self._turn_ends = 0.0
 
     async def __anext__(self) -> store.Event:
         # A backlog of changes must not keep other tasks, or a cancellation, waiting.
-        await asyncio.sleep(0)
+        if time.monotonic() >= self._turn_ends:
+            await asyncio.sleep(0)
+            self._turn_ends = time.monotonic() + _TURN_SECONDS
         while (event := self._watch.take()) is None:
-            if not await self._wait():
+            if not await _suspend(self._watch.readable(math.inf)):
                 raise StopAsyncIteration
-        return store.Event(*event)
+            self._turn_ends = time.monotonic() + _TURN_SECONDS
+        return store.Event._make(event)
 
     async def aclose(self) -> None:
         """End the watch. A loop that is waiting for a change in another task ends too."""
         self._watch.close()
-        self._end_thread()
 
     async def __aenter__(self) -> "Watch":
         try:
-            await call(self._watch.wait_until_started)
+            await _suspend(self._watch.started())
         except BaseException:
             await self.aclose()
             raise
@@ -262,15 +279,6 @@ class Watch(AsyncIterator[store.Event]):
 
     async def __aexit__(self, *_: object) -> None:
         await self.aclose()
-
-    async def _wait(self) -> bool:
-        """Wait for a change, and return false if the watch has ended."""
-        if not self._end_thread.alive:
-            return False
-        is_open = await _run(self._thread, partial(self._watch.wait, math.inf))
-        if not is_open:
-            self._end_thread()
-        return is_open
 
 
 class Lock:
@@ -293,11 +301,12 @@ class Lock:
         self, key: bytes | str, value: bytes | bytearray | memoryview | str, *, lease: SupportsIndex | None = None
     ) -> int:
         """Set a key, and return the revision of the change."""
-        return await call(self.blocking.put, key, value, lease=lease)
+        return (await self.transaction(then=[store.Put(key, value, lease=lease)])).revision
 
     async def delete(self, key: bytes | str | None = None, *, prefix: bytes | str | None = None) -> int:
         """Delete a key or a range, and return the number of deleted keys."""
-        return await call(self.blocking.delete, key, prefix=prefix)
+        _, (deleted,) = await self.blocking._execute(_suspend, [], [store.Delete(key, prefix=prefix)], [])
+        return deleted
 
     async def transaction(
         self,
@@ -306,7 +315,8 @@ class Lock:
         otherwise: Sequence[store.Put | store.Get | store.Delete] = (),
     ) -> store.Result:
         """Execute `then` if all conditions in `when` are true, and else `otherwise`. Both branches are guarded."""
-        return await call(self.blocking.transaction, when, then, otherwise)
+        result, _ = await self.blocking._execute(_suspend, when, then, otherwise)
+        return result
 
 
 class Leader(Lock):
@@ -364,11 +374,12 @@ class Store:
 
     async def get(self, key: bytes | str, *, revision: int | None = None) -> bytes | None:
         """Return the value of a key."""
-        return await call(self.blocking.get, key, revision=revision)
+        entry = await self._requests.entry(key, revision)
+        return None if entry is None else entry.value
 
     async def entry(self, key: bytes | str, *, revision: int | None = None) -> store.Entry | None:
         """Return a key with its value, revisions and lease."""
-        return await call(self.blocking.entry, key, revision=revision)
+        return await self._requests.entry(key, revision)
 
     async def range(  # noqa: PLR0913
         self,
@@ -381,24 +392,26 @@ class Store:
         keys_only: bool = False,
     ) -> store.Entries:
         """Return all entries whose keys start with `prefix`."""
-        read = partial(self.blocking.range, descending=descending, keys_only=keys_only)
-        return await call(read, prefix, start=start, limit=limit, revision=revision)
+        read = store.Get(
+            prefix=prefix, start=start, limit=limit, revision=revision, descending=descending, keys_only=keys_only
+        )
+        return await self._requests.read_all(read)
 
     async def count(self, prefix: bytes | str, *, revision: int | None = None) -> int:
         """Return the number of keys that start with `prefix`."""
-        return await call(self.blocking.count, prefix, revision=revision)
+        return await self._requests.count(prefix, revision)
 
     async def put(
         self, key: bytes | str, value: bytes | bytearray | memoryview | str, *, lease: SupportsIndex | None = None
     ) -> int:
         """Set a key, and return the revision of the change."""
         await self._wait_for_watches()
-        return await call(self.blocking.put, key, value, lease=lease)
+        return await self._requests.put(store.Put(key, value, lease=lease))
 
     async def delete(self, key: bytes | str | None = None, *, prefix: bytes | str | None = None) -> int:
         """Delete a key or a range, and return the number of deleted keys."""
         await self._wait_for_watches()
-        return await call(self.blocking.delete, key, prefix=prefix)
+        return await self._requests.delete(store.Delete(key, prefix=prefix))
 
     async def transaction(
         self,
@@ -408,11 +421,11 @@ class Store:
     ) -> store.Result:
         """Execute `then` if all conditions in `when` are true, and else `otherwise`."""
         await self._wait_for_watches()
-        return await call(self.blocking.transaction, when, then, otherwise)
+        return await self._requests.transaction(when, then, otherwise)
 
     async def lease(self, ttl: int) -> Lease:
         """Request a lease. `async with await store.lease(10) as lease:` renews it, and ends it after the block."""
-        return Lease(await call(self.blocking.lease, ttl))
+        return Lease(await self._requests.lease(ttl))
 
     def watch(
         self,
@@ -468,10 +481,16 @@ class Store:
         """Return each key that starts with `prefix`, with the verified author of its current value."""
         return await call(self.blocking.authors, prefix)
 
+    @property
+    def _requests(self) -> store._Requests:
+        return store._Requests(self.blocking._requests.client, _suspend)
+
     async def _wait_for_watches(self) -> None:
         """Wait until the new watches have started, so that they see the next change."""
+        if not self._starting:
+            return
         for watch in list(self._starting):
             # The watch raises its error when it is read.
             with suppress(StoreError):
-                await call(watch._watch.wait_until_started)
+                await _suspend(watch._watch.started())
             self._starting.discard(watch)

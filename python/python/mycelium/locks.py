@@ -12,6 +12,7 @@ from contextlib import contextmanager
 from typing import SupportsIndex, TypeVar
 
 from mycelium import _arguments
+from mycelium._calls import Wait, block, finish
 from mycelium._claim import Claim
 from mycelium._queues import Election, LockQueue
 from mycelium.errors import ArgumentError, LeadershipLostError, LockLostError, StoreError
@@ -54,7 +55,7 @@ class Lock:
 
     def delete(self, key: bytes | str | None = None, *, prefix: bytes | str | None = None) -> int:
         """Delete a key, or all keys that start with `prefix`, and return their number."""
-        _, (deleted,) = self._execute([], [Delete(key, prefix=prefix)], [])
+        _, (deleted,) = finish(self._execute(block, [], [Delete(key, prefix=prefix)], []))
         return deleted
 
     def transaction(
@@ -67,11 +68,15 @@ class Lock:
 
         Each of the three lists can have 126 items.
         """
-        result, _ = self._execute(when, then, otherwise)
+        result, _ = finish(self._execute(block, when, then, otherwise))
         return result
 
-    def _execute(
-        self, when: Sequence[Compare], then: Sequence[Put | Get | Delete], otherwise: Sequence[Put | Get | Delete]
+    async def _execute(
+        self,
+        wait: Wait,
+        when: Sequence[Compare],
+        then: Sequence[Put | Get | Delete],
+        otherwise: Sequence[Put | Get | Delete],
     ) -> tuple[Result, list[int]]:
         """Return the result of a guarded transaction, and the number of keys that each operation has deleted."""
         claim = self._claim
@@ -83,8 +88,9 @@ class Lock:
                 )
         outcome = None
         if claim.use():
+            client = claim.store._requests.client
             try:
-                outcome = claim.store._client.execute_guarded(claim.guard, list(when), list(then), list(otherwise))
+                outcome = await wait(client.execute_guarded(claim.guard, list(when), list(then), list(otherwise)))
             except StoreError as error:
                 longest = max(len(when), len(then), len(otherwise))
                 if error.kind == "too_large" and longest > _OPERATIONS_MAX:

@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal, NamedTuple, SupportsIndex
 
 from mycelium import _arguments, _pod
+from mycelium._calls import Wait, block, finish
 from mycelium._native import StoreClient, StoreLease, StoreWatch
 from mycelium.errors import ArgumentError, StoreConnectionError, StoreError
 from mycelium.models import Access, Author, KeyAuthor
@@ -174,11 +175,11 @@ class Lease:
 
     def renew(self) -> None:
         """Start the time of the lease again."""
-        self._lease.renew()
+        self._lease.renew().wait()
 
     def revoke(self) -> None:
         """End the lease now, and delete its keys."""
-        self._lease.revoke()
+        self._lease.revoke().wait()
 
     def __enter__(self) -> "Lease":
         self._lease.keep()
@@ -200,9 +201,9 @@ class Watch(Iterator[Event]):
 
     def __next__(self) -> Event:
         while (event := self._watch.take()) is None:
-            if not self._watch.wait(math.inf):
+            if not self._watch.readable(math.inf).wait():
                 raise StopIteration
-        return Event(*event)
+        return Event._make(event)
 
     def close(self) -> None:
         """End the watch. A loop that is waiting for a change in another thread ends too."""
@@ -250,7 +251,8 @@ class Store:
         identity = None if certificate is None or key is None else (certificate, key)
         self._is_of_pod = address is None
         self._address = _store_of_pod() if address is None else _url(address)
-        self._client = StoreClient(self._address, _arguments.seconds("timeout", timeout), login, ca, identity)
+        client = StoreClient(self._address, _arguments.seconds("timeout", timeout), login, ca, identity)
+        self._requests = _Requests(client, block)
 
     def get(self, key: bytes | str, *, revision: int | None = None) -> bytes | None:
         """Return the value of a key, now or at a `revision`, or `None` if the key is missing."""
@@ -259,7 +261,7 @@ class Store:
 
     def entry(self, key: bytes | str, *, revision: int | None = None) -> Entry | None:
         """Return a key with its value, revisions and lease."""
-        return next(iter(self._read(Get(key, revision=revision))), None)
+        return finish(self._requests.entry(key, revision))
 
     def range(  # noqa: PLR0913
         self,
@@ -279,16 +281,14 @@ class Store:
         A result that is too large for one response is read in pages, all at the same revision. The store's `timeout`
         then applies to each page.
         """
-        return self._read_all(
-            Get(prefix=prefix, start=start, limit=limit, revision=revision, descending=descending, keys_only=keys_only)
+        read = Get(
+            prefix=prefix, start=start, limit=limit, revision=revision, descending=descending, keys_only=keys_only
         )
+        return finish(self._requests.read_all(read))
 
     def count(self, prefix: bytes | str, *, revision: int | None = None) -> int:
         """Return the number of keys that start with `prefix`, now or at a `revision`, without reading them."""
-        operation = Get(prefix=prefix, revision=revision)
-        operation._count_only = True
-        _, _, ((_, count),) = self._client.execute([], [operation], [])
-        return count
+        return finish(self._requests.count(prefix, revision))
 
     def put(
         self, key: bytes | str, value: bytes | bytearray | memoryview | str, *, lease: SupportsIndex | None = None
@@ -297,12 +297,11 @@ class Store:
 
         `lease` is a `Lease` or its id. The store deletes the key when the lease ends.
         """
-        return self.transaction(then=[Put(key, value, lease=lease)]).revision
+        return finish(self._requests.put(Put(key, value, lease=lease)))
 
     def delete(self, key: bytes | str | None = None, *, prefix: bytes | str | None = None) -> int:
         """Delete a key, or all keys that start with `prefix`, and return their number."""
-        _, _, ((_, deleted),) = self._client.execute([], [Delete(key, prefix=prefix)], [])
-        return deleted
+        return finish(self._requests.delete(Delete(key, prefix=prefix)))
 
     def transaction(
         self,
@@ -311,12 +310,11 @@ class Store:
         otherwise: Sequence[Put | Get | Delete] = (),
     ) -> Result:
         """Execute `then` if all conditions in `when` are true, and else `otherwise`, as one change of the store."""
-        succeeded, revision, results = self._client.execute(list(when), list(then), list(otherwise))
-        return Result(succeeded, revision, [[Entry(*entry) for entry in entries] for entries, _ in results])
+        return finish(self._requests.transaction(when, then, otherwise))
 
     def lease(self, ttl: int) -> Lease:
         """Request a lease that ends after `ttl` seconds without a renewal."""
-        return Lease(self._client.grant_lease(_arguments.integer("ttl", ttl, 9_000_000_000, 1)))
+        return finish(self._requests.lease(ttl))
 
     def watch(
         self,
@@ -335,7 +333,7 @@ class Store:
         With a `deadline`, the iteration ends without an error that many seconds after this call.
         """
         watch = self._start_watch(key, prefix, after, deadline)
-        watch.wait_until_started()
+        watch.started().wait()
         return Watch(watch)
 
     def leadership(
@@ -427,30 +425,65 @@ class Store:
         seconds = math.inf if deadline is None else _arguments.seconds("deadline", deadline)
         start, end = _range(key, prefix)
         revision = None if after is None else _arguments.integer("after", after, _NUMBER_MAX - 1)
-        return self._client.watch(start, end, revision, seconds)
+        return self._requests.client.watch(start, end, revision, seconds)
 
-    def _read(self, operation: Get) -> Entries:
-        _, revision, ((entries, _),) = self._client.execute([], [operation], [])
-        result = Entries(Entry(*entry) for entry in entries)
+
+class _Requests:
+    """The requests of a store, for both `Store` and `mycelium.aio.Store`. `wait` decides whether they block."""
+
+    def __init__(self, client: StoreClient, wait: Wait) -> None:
+        self.client = client
+        self._wait = wait
+
+    async def entry(self, key: bytes | str, revision: int | None) -> Entry | None:
+        _, _, ((entries, _),) = await self._wait(self.client.execute([], [Get(key, revision=revision)], []))
+        return Entry._make(entries[0]) if entries else None
+
+    async def count(self, prefix: bytes | str, revision: int | None) -> int:
+        operation = Get(prefix=prefix, revision=revision)
+        operation._count_only = True
+        _, _, ((_, count),) = await self._wait(self.client.execute([], [operation], []))
+        return count
+
+    async def put(self, operation: Put) -> int:
+        _, revision, _ = await self._wait(self.client.execute([], [operation], []))
+        return revision
+
+    async def delete(self, operation: Delete) -> int:
+        _, _, ((_, deleted),) = await self._wait(self.client.execute([], [operation], []))
+        return deleted
+
+    async def transaction(
+        self, when: Sequence[Compare], then: Sequence[Put | Get | Delete], otherwise: Sequence[Put | Get | Delete]
+    ) -> Result:
+        succeeded, revision, results = await self._wait(self.client.execute(list(when), list(then), list(otherwise)))
+        return Result(succeeded, revision, [list(map(Entry._make, entries)) for entries, _ in results])
+
+    async def lease(self, ttl: int) -> Lease:
+        return Lease(await self._wait(self.client.grant_lease(_arguments.integer("ttl", ttl, 9_000_000_000, 1))))
+
+    async def read(self, operation: Get) -> Entries:
+        _, revision, ((entries, _),) = await self._wait(self.client.execute([], [operation], []))
+        result = Entries(map(Entry._make, entries))
         result.revision = revision
         return result
 
-    def _read_all(self, operation: Get) -> Entries:
+    async def read_all(self, operation: Get) -> Entries:
         """Read a range with one request, or in pages if it is too large for that."""
         try:
-            return self._read(operation)
+            return await self.read(operation)
         except StoreError as error:
             if error.kind != "too_large":
                 raise
         for _ in range(_RANGE_RESTARTS):
             try:
-                return self._read_pages(operation)
+                return await self._read_pages(operation)
             except StoreError as error:  # noqa: PERF203
                 if error.kind != "compacted" or operation.revision:
                     raise
-        return self._read_pages(operation)
+        return await self._read_pages(operation)
 
-    def _read_pages(self, operation: Get) -> Entries:
+    async def _read_pages(self, operation: Get) -> Entries:
         """Read a range with several requests. The sizes of the values are unknown, so a refused page is halved."""
         remaining = operation.limit or _NUMBER_MAX
         page_keys = _PAGE_KEYS
@@ -459,7 +492,7 @@ class Store:
         while True:
             request.limit = min(page_keys, remaining)
             try:
-                page = self._read(request)
+                page = await self.read(request)
             except StoreError as error:
                 if error.kind != "too_large" or request.limit == 1:
                     raise

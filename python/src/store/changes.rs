@@ -7,15 +7,16 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use pyo3::prelude::*;
-use tokio::sync::watch::Sender;
+use tokio::sync::watch::{Receiver, Sender};
 use tokio::task::AbortHandle;
 use tokio::time::{sleep, timeout};
 
 use super::connection::StoreFailure;
 use super::failed;
 use super::watch::{EventFields, Watch};
+use crate::call::Call;
 use crate::errors::StoreError;
-use crate::runtime::{runtime, wait};
+use crate::runtime::runtime;
 
 /// Size of the unread changes above which the task stops reading. Further changes wait in the store's history.
 const UNREAD_BYTES_MAX: usize = 64 * 1024;
@@ -51,18 +52,16 @@ enum Phase {
 #[pymethods]
 impl StoreWatch {
     /// Waits until the store has confirmed the watch.
-    fn wait_until_started(&self, py: Python<'_>) -> PyResult<()> {
-        self.wait_for(py, Duration::MAX, |unread| !matches!(unread.phase, Phase::Starting))?;
-        self.check(py).map(drop)
+    fn started(&self) -> PyResult<Call> {
+        self.until(Duration::MAX, |unread| !matches!(unread.phase, Phase::Starting))
     }
 
     /// Waits until `take` has a change, or for `timeout` seconds, which may be infinite. Returns false if the watch
     /// has ended.
-    fn wait(&self, py: Python<'_>, timeout: f64) -> PyResult<bool> {
-        self.wait_for(py, seconds(timeout), |unread| {
+    fn readable(&self, timeout: f64) -> PyResult<Call> {
+        self.until(seconds(timeout), |unread| {
             !unread.events.is_empty() || matches!(unread.phase, Phase::Failed(_) | Phase::Ended)
-        })?;
-        self.check(py)
+        })
     }
 
     /// Removes and returns the oldest unread change, without waiting.
@@ -98,27 +97,31 @@ impl StoreWatch {
         Ok(Self { unread, task: task.abort_handle(), process: std::process::id() })
     }
 
-    fn wait_for(&self, py: Python<'_>, limit: Duration, is_ready: fn(&Unread) -> bool) -> PyResult<()> {
+    fn until(&self, limit: Duration, is_ready: fn(&Unread) -> bool) -> PyResult<Call> {
         if self.process != std::process::id() {
             return Err(StoreError::new_err(
                 "the watch belongs to the parent process: start a new watch in this process",
             ));
         }
         let mut unread = self.unread.subscribe();
-        wait(py, async move { drop(timeout(limit, unread.wait_for(is_ready)).await) })
-    }
-
-    /// Returns whether more changes can follow, or the failure that has ended the watch.
-    fn check(&self, py: Python<'_>) -> PyResult<bool> {
-        let phase = {
-            let unread = self.unread.borrow();
-            if unread.events.is_empty() { unread.phase.clone() } else { Phase::Open }
+        let ready = async move {
+            drop(timeout(limit, unread.wait_for(is_ready)).await);
+            unread
         };
-        match phase {
-            Phase::Starting | Phase::Open => Ok(true),
-            Phase::Ended => Ok(false),
-            Phase::Failed(failure) => Err(failed(py, failure)),
-        }
+        Ok(Call::new(ready, |py, unread| is_open(py, &unread)))
+    }
+}
+
+/// Returns whether more changes can follow, or the failure that has ended the watch.
+fn is_open(py: Python<'_>, unread: &Receiver<Unread>) -> PyResult<bool> {
+    let phase = {
+        let unread = unread.borrow();
+        if unread.events.is_empty() { unread.phase.clone() } else { Phase::Open }
+    };
+    match phase {
+        Phase::Starting | Phase::Open => Ok(true),
+        Phase::Ended => Ok(false),
+        Phase::Failed(failure) => Err(failed(py, failure)),
     }
 }
 

@@ -12,10 +12,11 @@ use tokio::task::AbortHandle;
 use tokio::time::sleep;
 use tonic::Status;
 
+use super::call;
 use super::connection::{Connection, PAUSE, StoreFailure};
-use super::failed;
 use super::refusal::Refusal;
-use crate::runtime::{log_warning, runtime, wait};
+use crate::call::Call;
+use crate::runtime::{log_warning, runtime};
 
 /// A lease, which a task can renew.
 #[pyclass(frozen, module = "mycelium._native")]
@@ -43,16 +44,16 @@ impl StoreLease {
         self.lease.end.lock().saturating_duration_since(Instant::now()).as_secs_f64()
     }
 
-    fn renew(&self, py: Python<'_>) -> PyResult<()> {
+    fn renew(&self) -> Call {
         let lease = self.lease.clone();
-        wait(py, async move { lease.renew().await })?.map_err(|failure| failed(py, failure))
+        call(async move { lease.renew().await })
     }
 
     /// Ends the lease, and its renewals.
-    fn revoke(&self, py: Python<'_>) -> PyResult<()> {
+    fn revoke(&self) -> Call {
         self.stop();
         let lease = self.lease.clone();
-        wait(py, async move { lease.revoke().await })?.map_err(|failure| failed(py, failure))
+        call(async move { lease.revoke().await })
     }
 
     /// Renews the lease until `revoke`, or until this object disappears.
@@ -72,9 +73,8 @@ impl StoreLease {
 }
 
 impl StoreLease {
-    pub(super) fn grant(py: Python<'_>, connection: Arc<Connection>, ttl: i64) -> PyResult<Self> {
-        let granted = wait(py, Lease::grant(connection, ttl))?;
-        let lease = Arc::new(granted.map_err(|failure| failed(py, failure))?);
+    pub(super) async fn grant(connection: Arc<Connection>, ttl: i64) -> Result<Self, StoreFailure> {
+        let lease = Arc::new(Lease::grant(connection, ttl).await?);
         Ok(Self { lease, renewals: Mutex::default() })
     }
 
