@@ -43,7 +43,7 @@ def save_config_map(name: str, data: object) -> None:
 def get(names: list[str], volumes: dict[str, str]) -> object:
     """Return what `kubectl get` prints, or None for an object that does not exist."""
     kind, _, name = names[0].partition("/")
-    if kind == "validators.mycelium.network":
+    if kind.startswith("validators.") and name:
         return {"items": [validator(name)]} if len(names) > 1 else validator(name)
     if kind.startswith("validators."):
         return {"items": [validator(name) for name in volumes]}

@@ -1,5 +1,6 @@
 //! Reads and changes the cluster through the user's `kubectl`: validators, miners, their pods and their volumes.
 
+pub(crate) mod changes;
 pub(crate) mod control;
 pub(crate) mod disk;
 pub(crate) mod environment;

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 const KUBECTL: &str = r#"#!/bin/sh
 case "$*" in
   *pod/validator-sn7*) cat with-pod.json ;;
-  *validators.mycelium.network/sn7*) cat validator.json ;;
+  *validators.v1alpha1.mycelium.network/sn7*) cat validator.json ;;
   *validators.*) cat list.json ;;
   *deployments*) echo '{"items":[{"apiVersion":"apps/v1","kind":"Deployment","metadata":{"namespace":"system"}}]}' ;;
   *--ignore-not-found*) ;;

@@ -63,7 +63,7 @@ fn requests_of_status_do_not_grow_with_the_validators() -> Result<()> {
         status.env("KUBECTL_PATH", &wrapper).env("REAL", real.get_program()).env("LOG", &log);
         let rows: Vec<Value> = serde_json::from_str(&command::run(&mut status)?)?;
         ensure!(rows.len() == validators, "{rows:?}");
-        // The others fill the discovery cache of kubectl.
+        // The others fill kubectl's discovery cache, which the second run must use.
         Ok(fs::read_to_string(&log)?
             .lines()
             .filter(|line| line.contains("GET") && (line.contains("/namespaces/") || line.contains("/leases")))
@@ -71,6 +71,8 @@ fn requests_of_status_do_not_grow_with_the_validators() -> Result<()> {
     };
     let counts = [requests(1)?, requests(100)?];
     ensure!(counts == [3, 3], "{counts:?}");
+    let log = fs::read_to_string(&log)?;
+    ensure!(!log.contains("/apis?"), "kubectl has repeated the discovery: {log}");
     Ok(())
 }
 

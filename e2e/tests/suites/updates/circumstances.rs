@@ -121,7 +121,7 @@ file.write_text(('' if text.startswith('v2') else text) + 'a')";
     ensure!(answer.contains("/var/run/mycelium-files/aside") && scores()? == "aaa v2aa", "{answer}: {}", scores()?);
 
     // The files of the first rollback are still there, and each set can be restored.
-    let history = follower.plugin(&["history", "validator"])?;
+    let history = follower.plugin(&["history", "validator", "--files"])?;
     let earlier = history.split_whitespace().find(|word| word.starts_with("aside-")).context(history.clone())?;
     for (set, expected) in [(earlier, "a v2aa"), ("before-restore", "aaaa v2aa")] {
         follower.plugin(&["restore", "state", "validator", "--from", set])?;

@@ -94,7 +94,7 @@ fn restore_store(
         .try_for_each(|workload| stages::start_sidecar(&workload.target, request.flags.old_server_is_off))?;
     let mut last_error = String::new();
     // Replacing is safe, because the only keys in the store so far are the checkpoints of these pods.
-    let restored = target.until(request.timeout, |now| match store::restore(&now, directory.read(snapshot)?, true) {
+    let restored = target.poll(request.timeout, |now| match store::restore(&now, directory.read(snapshot)?, true) {
         Ok(()) => Ok(Progress::Done(())),
         Err(error) => {
             last_error = format!("{error:#}");

@@ -1,14 +1,13 @@
 //! Loads a container's [`Variables`] from the cluster, and stores their changes.
 
 use anyhow::{Context as _, Result, ensure};
-use crds::v1alpha1::GROUP;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::{ConfigMap, Container, EnvFromSource, Secret};
 use serde_json::{Value, json};
 use sidecar_util::random;
 
-use super::kubectl::List;
+use super::kubectl::{List, MINERS, VALIDATORS};
 use super::target::Target;
 use super::variables::{Source, Values, Variables};
 use super::{pod_spec, storage};
@@ -99,8 +98,7 @@ pub(crate) fn delete_unused(target: &Target) -> Result<()> {
     if names.is_empty() {
         return Ok(());
     }
-    let users =
-        target.kubectl.run(&["get", &format!("validators.{GROUP},miners.{GROUP},pods,configmaps"), "--output=json"])?;
+    let users = target.kubectl.run(&["get", &format!("{VALIDATORS},{MINERS},pods,configmaps"), "--output=json"])?;
     names.retain(|name| !users.contains(name));
     for name in names {
         target.kubectl.run(&["delete", "secret", &name, "--ignore-not-found"])?;

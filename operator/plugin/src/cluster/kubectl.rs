@@ -20,6 +20,12 @@ use crate::output::own_errors;
 /// fields of such managers.
 pub(crate) const FIELD_MANAGER: &str = "mycelium-plugin";
 
+/// Mycelium's resource types. They include the version, because kubectl would otherwise discard its cache and repeat
+/// the API discovery in every call.
+pub(crate) const VALIDATORS: &str = "validators.v1alpha1.mycelium.network";
+pub(crate) const MINERS: &str = "miners.v1alpha1.mycelium.network";
+pub(crate) const NETWORKS: &str = "networks.v1alpha1.mycelium.network";
+
 /// The flags that select cluster, user and namespace. They are passed on to kubectl.
 #[derive(Debug, Clone, Default, clap::Args)]
 #[command(next_help_heading = "Global options")]
@@ -42,6 +48,8 @@ pub(crate) struct Kubectl {
     /// When kubectl is killed. Its own timeout does not end an `exec` on a frozen Kubernetes node.
     #[arg(skip)]
     deadline: Option<Instant>,
+    #[arg(skip)]
+    is_in_background: bool,
 }
 
 impl Kubectl {
@@ -68,6 +76,11 @@ impl Kubectl {
         Self { deadline: Some(deadline), ..self.clone() }
     }
 
+    /// Returns a copy for a call that runs beside another one. It cannot prompt for a password.
+    pub(crate) fn in_background(&self) -> Self {
+        Self { is_in_background: true, ..self.clone() }
+    }
+
     /// Returns the user's flags, to pass to kubectl or to include in a suggested command.
     pub(crate) fn flags(&self) -> Vec<String> {
         let flags = [
@@ -91,7 +104,7 @@ impl Kubectl {
     pub(crate) fn run(&self, args: &[&str]) -> Result<String> {
         // A credential plugin in the kubeconfig may prompt for a password.
         let mut command = self.command(args);
-        command.stdin(Stdio::inherit());
+        command.stdin(if self.is_in_background { Stdio::null() } else { Stdio::inherit() });
         let output = match self.deadline {
             None => command.output(),
             Some(deadline) => output_until(command, deadline)?,

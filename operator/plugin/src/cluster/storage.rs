@@ -15,7 +15,7 @@ use serde_json::json;
 use sidecar_data::Settings;
 
 use super::target::{Target, kube_node};
-use crate::cluster::kubectl::{Kubectl, List};
+use crate::cluster::kubectl::{Kubectl, List, NETWORKS};
 use crate::cluster::pod_spec;
 use crate::cluster::workload::Workload;
 use crate::output;
@@ -134,7 +134,7 @@ pub(crate) fn operator(kubectl: &Kubectl) -> Result<Deployment> {
 }
 
 pub(crate) fn network_resource(name: &str) -> String {
-    format!("networks.{GROUP}/{name}")
+    format!("{NETWORKS}/{name}")
 }
 
 /// Returns the pod spec from which a temporary pod copies its volumes, users and sidecar image. This is the workload's

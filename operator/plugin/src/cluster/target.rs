@@ -15,6 +15,7 @@ use k8s_openapi::api::core::v1::{ContainerStatus, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use serde_json::{Value, json};
 
+use crate::cluster::changes::{Changes, Lasting};
 use crate::cluster::control::Control as _;
 use crate::cluster::kubectl::{FIELD_MANAGER, Kubectl, List, is_conflict};
 use crate::cluster::wait::{Progress, Timeout};
@@ -148,7 +149,7 @@ impl Target {
     }
 
     pub(crate) fn resource(&self) -> String {
-        format!("{}s.{GROUP}/{}", self.workload.kind.to_lowercase(), self.workload.name())
+        format!("{}/{}", self.workload.resource_type(), self.workload.name())
     }
 
     /// Returns the name of the workload's pod.
@@ -268,13 +269,30 @@ impl Target {
         output::print(&(output::line(&format!("{} {result}", self.workload.reference())) + "\n"))
     }
 
-    /// Polls the workload until `check` is done or fails. Errors from the API server do not end the wait.
+    /// Calls `check` whenever the workload or its pod changes, until it is done or fails. Errors from the API server do
+    /// not end the wait.
     pub(crate) fn until<T>(&self, timeout: &Timeout, mut check: impl FnMut(Self) -> Result<Progress<T>>) -> Result<T> {
+        let pod = self.object_name();
+        let objects = [(self.workload.resource_type(), self.workload.name()), ("pods", &pod)];
+        // Many waits end with their first check, and need no watches.
+        let mut changes = None;
+        timeout.until_with_pauses(
+            || self.check_now(&mut check),
+            |pause, left| changes.get_or_insert_with(|| Changes::watch(&self.kubectl, &objects)).pause(pause, left),
+        )
+    }
+
+    /// Like [`Self::until`], for a `check` that also depends on something else than the workload and its pod.
+    pub(crate) fn poll<T>(&self, timeout: &Timeout, mut check: impl FnMut(Self) -> Result<Progress<T>>) -> Result<T> {
+        timeout.until(|| self.check_now(&mut check))
+    }
+
+    fn check_now<T>(&self, check: impl FnOnce(Self) -> Result<Progress<T>>) -> Result<Progress<T>> {
         let name = self.workload.reference();
-        timeout.until(|| match self.reload() {
+        match self.reload() {
             Ok(now) => Ok(check(now.with_context(|| format!("{name} was deleted"))?)?.of(&name)),
             Err(error) => Ok(Progress::Pending(format!("{error:#}"))),
-        })
+        }
     }
 
     /// Waits until a pod that `is_new` accepts is ready. Until that pod exists, the progress message comes from
@@ -285,10 +303,11 @@ impl Target {
         cause: &str,
         mut is_new: impl FnMut(&Self, &Pod) -> Result<bool>,
     ) -> Result<Pod> {
-        let (mut was_new, mut was_ready) = (false, false);
+        let (mut was_new, mut readiness) = (false, Lasting::default());
         let ready = self.until(timeout, |now| {
             now.check_managed()?;
-            let had_been_ready = std::mem::take(&mut was_ready);
+            // Every other outcome of this check starts the time again.
+            let mut ready_so_far = std::mem::take(&mut readiness);
             let pod = match &now.pod {
                 None => return Ok(now.explain(UP_TO_DATE)),
                 Some(pod) if pod.metadata.deletion_timestamp.is_some() => {
@@ -301,14 +320,15 @@ impl Target {
                 return Ok(now.explain(cause));
             }
             was_new = true;
-            // Require two ready checks in a row, because a crashing program is briefly ready after each start.
-            Ok(match fault(pod)? {
-                None if had_been_ready => Progress::Done(pod.clone()),
-                fault => {
-                    was_ready = fault.is_none();
-                    Progress::Pending(fault.unwrap_or_else(|| "the new pod is starting".into()))
-                }
-            })
+            if let Some(fault) = fault(pod)? {
+                return Ok(Progress::Pending(fault));
+            }
+            // A crashing program is briefly ready after each start.
+            if ready_so_far.confirms(true) {
+                return Ok(Progress::Done(pod.clone()));
+            }
+            readiness = ready_so_far;
+            Ok(Progress::Pending("the new pod is starting".into()))
         });
         ready.with_context(|| format!("the request for {} was made, but has not succeeded", self.workload.reference()))
     }

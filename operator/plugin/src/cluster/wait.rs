@@ -1,4 +1,4 @@
-//! The polling loop that commands use to wait for their result.
+//! The loop that commands use to wait for their result.
 
 use std::time::{Duration, Instant};
 
@@ -9,7 +9,7 @@ use jiff::SignedDuration;
 use crate::{output, progress};
 
 /// The initial pause between checks. Each check starts kubectl, so the pause grows while nothing changes.
-const PAUSE_MIN: Duration = Duration::from_secs(1);
+pub(crate) const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(8);
 
 /// The default timeout for updates. It is long because an update may first have to download several gigabytes.
@@ -88,7 +88,16 @@ impl Timeout {
     }
 
     /// Repeats `check` until it is done or fails, and shows each new state.
-    pub(crate) fn until<T>(&self, mut check: impl FnMut() -> Result<Progress<T>>) -> Result<T> {
+    pub(crate) fn until<T>(&self, check: impl FnMut() -> Result<Progress<T>>) -> Result<T> {
+        self.until_with_pauses(check, |pause, left| std::thread::sleep(pause.min(left)))
+    }
+
+    /// Like [`Self::until`], but `pause` waits between two checks. It receives the usual pause and the time left.
+    pub(crate) fn until_with_pauses<T>(
+        &self,
+        mut check: impl FnMut() -> Result<Progress<T>>,
+        mut pause: impl FnMut(Duration, Duration),
+    ) -> Result<T> {
         let begun = Instant::now();
         let mut pacer = Pacer::default();
         loop {
@@ -100,7 +109,7 @@ impl Timeout {
             if left.is_zero() {
                 bail!("no result after {}: {state}", output::duration(self.limit.as_secs()));
             }
-            std::thread::sleep(pacer.pause_for(state).min(left));
+            pause(pacer.pause_for(state), left);
         }
     }
 }

@@ -2,13 +2,13 @@
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use crds::v1alpha1::restore::HISTORY_SUFFIX;
-use crds::v1alpha1::{GROUP, WorkloadStatus, home};
+use crds::v1alpha1::{WorkloadStatus, home};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, ObjectMeta};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use crate::cluster::kubectl::{Kubectl, List};
+use crate::cluster::kubectl::{Kubectl, List, MINERS, VALIDATORS};
 use crate::cluster::storage;
 
 /// A Validator or a Miner.
@@ -35,7 +35,7 @@ impl Workload {
     /// Lists the workloads in the namespace, or in all namespaces. This takes two API requests.
     pub(crate) fn list(kubectl: &Kubectl, all_namespaces: bool) -> Result<Vec<Self>> {
         let filter = format!("--all-namespaces={all_namespaces}");
-        match kubectl.get::<List<Self>>(&[&format!("validators.{GROUP},miners.{GROUP}"), &filter]) {
+        match kubectl.get::<List<Self>>(&[&format!("{VALIDATORS},{MINERS}"), &filter]) {
             Ok(list) => Ok(list.items),
             Err(error) if error.to_string().contains("doesn't have a resource type") => bail!(
                 "Mycelium is not installed in this cluster: install its charts, or select another cluster with --context"
@@ -82,6 +82,11 @@ impl Workload {
     /// Returns `validator/NAME` or `miner/NAME`, which both kubectl and the plugin accept.
     pub(crate) fn reference(&self) -> String {
         format!("{}/{}", self.kind.to_lowercase(), self.name())
+    }
+
+    /// Returns the workload's resource type, for kubectl.
+    pub(crate) fn resource_type(&self) -> &'static str {
+        if self.is_validator() { VALIDATORS } else { MINERS }
     }
 
     /// Returns the name that the workload's pod has, whether or not it exists.

@@ -39,7 +39,7 @@ pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
     if !args.wait.is_on {
         return target.say("acknowledged");
     }
-    target.until(&args.wait.timeout, |now| {
+    target.poll(&args.wait.timeout, |now| {
         let signer = signer(&now)?;
         if signer.state == SignerState::ForeignSigner || signer.reason == FOREIGN_SIGNER_SEEN {
             bail!("the other process is still signing: {}", signer.detail.unwrap_or_default());

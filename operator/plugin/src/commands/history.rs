@@ -22,15 +22,12 @@ use crate::view::files::saved_sets;
 ///
 /// Each recent revision is listed with its cause, its result and, if the pod failed, its last log lines. An asterisk
 /// marks the running revision. The crashes of the last 30 days follow.
-///
-/// After an update, the command also lists the file sets saved for rollbacks. It starts a temporary pod to read them
-/// from the volume.
 #[derive(clap::Args)]
 #[command(after_help = "Examples:\n  kubectl mycelium history val-1\n  kubectl mycelium history miner/gpu-3 -o json")]
 pub(crate) struct Args {
     /// Validator or miner, as NAME, validator/NAME or miner/NAME.
     name: String,
-    /// List only the saved file sets. Use `restore state --from` to restore a set.
+    /// List the file sets saved for rollbacks instead, which `restore state --from` restores. Starts a temporary pod.
     #[arg(long)]
     files: bool,
     /// Machine-readable output format.
@@ -51,9 +48,8 @@ struct Row<'a> {
 }
 
 pub(crate) fn run(kubectl: &Kubectl, args: &Args) -> Result<ExitCode> {
-    let sets = || saved_sets(&Target::find(kubectl, &args.name)?);
     if args.files {
-        match (args.output, sets()?) {
+        match (args.output, saved_sets(&Target::find(kubectl, &args.name)?)?) {
             (Some(format), sets) => format.print(&sets)?,
             (None, sets) if sets.is_empty() => output::note("No files have been saved yet."),
             (None, sets) => output::print(&sets_text(&args.name, &sets)?)?,
@@ -92,11 +88,7 @@ pub(crate) fn run(kubectl: &Kubectl, args: &Args) -> Result<ExitCode> {
         }
     }
     if args.output.is_none() && workload.has_state() && workload.status.history.len() > 1 {
-        match sets() {
-            Ok(sets) if sets.is_empty() => {}
-            Ok(sets) => output::print(&format!("\n{}", sets_text(&args.name, &sets)?))?,
-            Err(error) => output::note(&format!("The saved files cannot be listed: {error:#}")),
-        }
+        output::note(&format!("To list the files saved for rollbacks: kubectl mycelium history {} --files", args.name));
     }
     Ok(ExitCode::SUCCESS)
 }

@@ -12,7 +12,7 @@ use flate2::write::GzEncoder;
 use jiff::Timestamp;
 use serde_json::Value;
 
-use crate::cluster::kubectl::{Kubectl, List};
+use crate::cluster::kubectl::{Kubectl, List, MINERS, NETWORKS, VALIDATORS};
 use crate::cluster::workload::Workload;
 use crate::host::local_file::LocalFile;
 use crate::output;
@@ -113,7 +113,7 @@ fn cluster(kubectl: &Kubectl, args: &Args, workloads: &[Workload]) -> Files {
     output::note("reading Networks, operator and gateway");
     let is_used =
         |network: &Value| workloads.iter().any(|workload| workload.spec["networkRef"]["name"] == name_of(network));
-    let networks = list(kubectl, &[&format!("networks.{GROUP}")], |network| args.all_namespaces || is_used(network));
+    let networks = list(kubectl, &[NETWORKS], |network| args.all_namespaces || is_used(network));
     let mut files = vec![
         ("plugin-version.txt".into(), Ok(Content::Text(sidecar_util::version::text().into()))),
         ("kubernetes-version.txt".into(), kubectl.run(&["version"]).map(Content::Text)),
@@ -141,7 +141,7 @@ fn of_namespace(kubectl: &Kubectl, workloads: &[&Workload], program_logs: bool) 
         let label = |name: &str| object["metadata"]["labels"][format!("{GROUP}/{name}")].as_str();
         label("kind").zip(label("node").or(label("replica-of"))).is_some_and(|(kind, name)| is_workload(kind, name))
     };
-    let kinds = format!("validators.{GROUP},miners.{GROUP}");
+    let kinds = format!("{VALIDATORS},{MINERS}");
     let resources = list(kubectl, &[&kinds], |workload| {
         is_workload(workload["kind"].as_str().unwrap_or_default(), name_of(workload))
     });

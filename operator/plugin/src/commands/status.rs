@@ -13,8 +13,8 @@ use jiff::Timestamp;
 
 use self::table::Width;
 use crate::cluster::kubectl::Kubectl;
-use crate::cluster::operator;
 use crate::cluster::selection::Listing;
+use crate::cluster::{operator, parallel};
 use crate::output::{self, Format};
 use crate::view::summary::Summary;
 
@@ -48,8 +48,13 @@ enum Output {
 }
 
 pub(crate) fn run(kubectl: &Kubectl, args: &Args) -> Result<ExitCode> {
-    let workloads = args.listing.all(kubectl)?;
-    if let Some(outage) = operator::outage(kubectl) {
+    let background = kubectl.in_background();
+    let shows_limit = args.listing.name.is_none() && !matches!(args.output, Some(Output::Json | Output::Yaml));
+    let networks = || if shows_limit { limit::networks(&background) } else { Vec::new() };
+    let (workloads, (outage, networks)) =
+        parallel::join(|| args.listing.all(kubectl), || parallel::join(|| operator::outage(&background), networks));
+    let workloads = workloads?;
+    if let Some(outage) = outage {
         output::note(&format!("warning: {outage}"));
     }
     let rows = Summary::of_all(&workloads, Timestamp::now());
@@ -89,7 +94,7 @@ pub(crate) fn run(kubectl: &Kubectl, args: &Args) -> Result<ExitCode> {
             if let Some(total) = total(&miners) {
                 output::note(&format!("Miner earnings a day: {total}"));
             }
-            if let Some(report) = limit::report(kubectl, &workloads) {
+            if let Some(report) = limit::report(kubectl, &networks, &workloads) {
                 report.lines().for_each(output::note);
             }
         }

@@ -4,6 +4,7 @@ use anyhow::{Result, bail, ensure};
 use crds::v1alpha1::annotations::UPDATE_NOW;
 use crds::v1alpha1::conditions::{IMAGE_CURRENT, reason};
 
+use crate::cluster::changes::Lasting;
 use crate::cluster::kubectl::Kubectl;
 use crate::cluster::selection::{Selection, why_not_running};
 use crate::cluster::target::{Target, annotation, fingerprint, images};
@@ -54,13 +55,13 @@ fn update(kubectl: &Kubectl, name: &str, args: &Args) -> Result<()> {
         return target.say("update requested");
     }
 
-    let mut was_answered = false;
+    let mut answered = Lasting::default();
     let is_replaced = target.until(&args.wait.timeout, |now| {
         let Some(pod) = now.pod.as_ref().filter(|pod| !target.is_other(pod)) else { return Ok(Progress::Done(true)) };
         let Some(condition) = now.current(IMAGE_CURRENT) else { return Ok(now.explain(IMAGE_CURRENT)) };
-        // The operator removes the `UPDATE_NOW` annotation before it writes the status, so only trust the status one
-        // check later.
-        let is_answered = std::mem::replace(&mut was_answered, annotation(pod, UPDATE_NOW).is_none());
+        // The operator removes the `UPDATE_NOW` annotation before it writes the status, so only trust the status a
+        // moment later.
+        let is_answered = answered.confirms(annotation(pod, UPDATE_NOW).is_none());
         match condition.reason.as_str() {
             _ if !is_answered => Ok(now.explain(IMAGE_CURRENT)),
             reason::AS_EXPECTED | reason::UPDATING => Ok(Progress::Done(false)),

@@ -19,8 +19,8 @@ use sidecar_util::http::{SubmissionBody, SubmissionState};
 
 use self::evidence::Evidence;
 use crate::cluster::kubectl::Kubectl;
-use crate::cluster::operator;
 use crate::cluster::workload::Workload;
+use crate::cluster::{operator, parallel};
 use crate::output::{self, Format};
 use crate::view::crashes;
 use crate::view::plot::{Difference, Plot};
@@ -87,7 +87,9 @@ struct Answer {
 }
 
 pub(crate) fn run(kubectl: &Kubectl, args: &Args) -> Result<ExitCode> {
-    let workload = Workload::find(kubectl, &args.name)?;
+    let (workload, operator_outage) =
+        parallel::join(|| Workload::find(kubectl, &args.name), || operator::outage(&kubectl.in_background()));
+    let workload = workload?;
     let kubectl = kubectl.in_namespace(workload.namespace());
     let limited = kubectl.until(Instant::now() + EVIDENCE_MAX);
     let mut evidence = Evidence::collect(&limited, &workload);
@@ -108,7 +110,7 @@ pub(crate) fn run(kubectl: &Kubectl, args: &Args) -> Result<ExitCode> {
         last_crash_log.clear();
     }
     let answer = Answer {
-        operator_outage: operator::outage(&kubectl),
+        operator_outage,
         fix: problem.as_ref().map(|problem| fix::command(&kubectl, &workload, &evidence, problem)),
         log,
         last_crash: last_crash.cloned(),

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use crds::v1alpha1::GROUP;
 use crds::v1alpha1::conditions::ENDPOINT_SUFFICIENT;
 use serde_json::Value;
 
-use crate::cluster::kubectl::{Kubectl, List};
+use crate::cluster::kubectl::{Kubectl, List, NETWORKS};
+use crate::cluster::parallel;
 use crate::cluster::workload::Workload;
 use crate::output;
 
@@ -22,10 +22,14 @@ const USED_UP: f64 = 0.7;
 /// The maximum number of the gateway's clients shown, busiest first.
 const ROWS_MAX: usize = 10;
 
-/// Returns the report, or `None` if the limit is sufficient for these workloads or the user may not read Networks.
-pub(super) fn report(kubectl: &Kubectl, workloads: &[Workload]) -> Option<String> {
+/// Returns the Networks for [`report`], or none if the user may not read them.
+pub(super) fn networks(kubectl: &Kubectl) -> Vec<Value> {
+    kubectl.until(Instant::now() + TIMEOUT).get::<List<Value>>(&[NETWORKS]).map_or_default(|list| list.items)
+}
+
+/// Returns the report, or `None` if the limit is sufficient for these workloads.
+pub(super) fn report(kubectl: &Kubectl, networks: &[Value], workloads: &[Workload]) -> Option<String> {
     let in_time = || kubectl.until(Instant::now() + TIMEOUT);
-    let networks = in_time().get::<List<Value>>(&[&format!("networks.{GROUP}")]).ok()?.items;
     let is_used = |network: &&Value| {
         workloads.iter().any(|workload| {
             network["metadata"]["name"] == workload.spec["networkRef"]["name"].as_str().unwrap_or("default")
@@ -45,12 +49,12 @@ pub(super) fn report(kubectl: &Kubectl, workloads: &[Workload]) -> Option<String
             .get::<List<Value>>(&["pods", "--all-namespaces", &selector, "--field-selector=status.phase=Running"])
             .map_or_default(|list| list.items)
     };
-    let mut metrics = Vec::new();
-    for pod in pods(",app.kubernetes.io/component=gateway") {
+    let metrics = parallel::map(&pods(",app.kubernetes.io/component=gateway"), |pod| {
         let (namespace, name) = (text(&pod["metadata"]["namespace"]), text(&pod["metadata"]["name"]));
         let path = format!("--raw=/api/v1/namespaces/{namespace}/pods/{name}:9944/proxy/metrics");
-        metrics.extend(in_time().run(&["get", &path]).ok());
-    }
+        in_time().run(&["get", &path]).ok()
+    });
+    let metrics: Vec<String> = metrics.into_iter().flatten().collect();
     // The condition only covers the operator's reads. The gateway serves those promptly while the calls of a few busy
     // programs are queued, and an overloaded server delays them without any limit.
     let cause = if metrics.iter().any(|one| is_used_up(one)) {

@@ -12,9 +12,9 @@ use sidecar_util::chain::is_weights_call;
 use sidecar_util::http::{StatusBody, SubmissionBody, SubmissionState, SubmissionsBody};
 
 use crate::cluster::kubectl::Kubectl;
-use crate::cluster::last_lines;
 use crate::cluster::target::{annotation, is_running};
 use crate::cluster::workload::Workload;
+use crate::cluster::{last_lines, parallel};
 use crate::output::without_colours;
 use crate::view::log;
 use crate::view::problems::{self, Health, Problem};
@@ -51,16 +51,20 @@ impl Evidence {
     pub(super) fn collect(kubectl: &Kubectl, workload: &Workload) -> Self {
         let mut evidence = Self::default();
         let Some(pod) = workload.pod() else { return evidence };
-        evidence.pod = evidence.keep("pod", kubectl.get(&[&format!("pod/{pod}")]));
+        let get_pod = || kubectl.get::<Pod>(&[&format!("pod/{pod}")]);
         // The sidecar of a held pod may not be running, and has nothing to add.
         if !workload.status.holds.is_empty() {
+            evidence.pod = evidence.keep("pod", get_pod());
             return evidence;
         }
-        evidence.sidecar = evidence.keep("sidecar", workload.ask_sidecar(kubectl, &["status"]));
+        let background = kubectl.in_background();
+        let ask_status = || workload.ask_sidecar::<StatusBody>(&background, &["status"]);
+        let ask_submissions = || workload.ask_sidecar::<SubmissionsBody>(&background, &["submissions"]);
+        let (pod, (status, submissions)) = parallel::join(get_pod, || parallel::join(ask_status, ask_submissions));
+        evidence.pod = evidence.keep("pod", pod);
+        evidence.sidecar = evidence.keep("sidecar", status);
         if evidence.sidecar.is_some() {
-            let list: Option<SubmissionsBody> =
-                evidence.keep("submissions", workload.ask_sidecar(kubectl, &["submissions"]));
-            evidence.submissions = list.map_or_default(|list| list.submissions);
+            evidence.submissions = evidence.keep("submissions", submissions).map_or_default(|list| list.submissions);
         }
         evidence
     }

@@ -12,9 +12,9 @@ use serde_json::Value;
 use super::evidence::{Evidence, STATUS_OUTDATED};
 use crate::cluster::control::Control as _;
 use crate::cluster::kubectl::Kubectl;
-use crate::cluster::state_gate;
 use crate::cluster::target::Target;
 use crate::cluster::workload::Workload;
+use crate::cluster::{state_gate, storage};
 use crate::install::k3s;
 use crate::output::shell;
 use crate::view::problems::{self, Problem};
@@ -203,7 +203,7 @@ fn is_restore_all(kubectl: &Kubectl, workload: &Workload) -> bool {
 /// Returns the `helm upgrade` command that changes the chain endpoints, or `None` if they are set in a Network that
 /// Helm does not manage.
 fn other_endpoint(kubectl: &Kubectl, network: &str) -> Option<String> {
-    let get = |name: &str| kubectl.get::<Value>(&[&format!("networks.{GROUP}/{name}")]).ok();
+    let get = |name: &str| kubectl.get::<Value>(&[&storage::network_resource(name)]).ok();
     let network = get(network)?;
     let has_own = network["spec"]["chain"]["endpoints"].as_array().is_some_and(|endpoints| !endpoints.is_empty());
     let of_chart = if has_own { network } else { get("default").unwrap_or_default() };
