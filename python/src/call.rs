@@ -17,9 +17,13 @@ use parking_lot::Mutex;
 use pyo3::IntoPyObjectExt as _;
 use pyo3::exceptions::PyRuntimeError;
 use pyo3::prelude::*;
-use tokio::sync::oneshot;
+use tokio::sync::{Semaphore, oneshot};
 
 use crate::runtime::{Cancel, panicked, runtime, wait};
+
+/// Maximum number of an event loop's requests in progress. A request's timeout starts with its turn, so a burst of any
+/// size waits for a rate limit instead of failing.
+const REQUESTS_MAX: usize = 64;
 
 /// Converts the result of a call to a Python value or an exception.
 type Finish = Box<dyn FnOnce(Python<'_>) -> PyResult<Py<PyAny>> + Send>;
@@ -41,13 +45,16 @@ impl Call {
         wait(py, self.work()?)?(py)
     }
 
-    /// Starts the call, which adds `number` to `inbox` when it ends.
-    fn start(&self, inbox: &Inbox, number: u64) -> PyResult<()> {
+    /// Starts the call, which adds `number` to `inbox` when it ends. A call that `is_queued` waits for its turn among
+    /// [`REQUESTS_MAX`].
+    fn start(&self, inbox: &Inbox, number: u64, is_queued: bool) -> PyResult<()> {
         let (work, (sender, result)) = (self.work()?, oneshot::channel());
         let notice = Notice { inbox: inbox.0.clone(), number };
         let task = runtime()?.spawn(async move {
+            let turn = if is_queued { notice.inbox.turns.acquire().await.ok() } else { None };
             // The receiver is gone if the call was cancelled.
             let _ = sender.send(work.await);
+            drop(turn);
             drop(notice);
         });
         *self.0.lock() = State::Started { result, _task: Cancel(task.abort_handle()) };
@@ -91,9 +98,11 @@ fn used_twice() -> PyErr {
 
 /// Tells an event loop which of its calls have ended.
 #[pyclass(frozen, module = "mycelium._native")]
-pub(crate) struct Inbox(Arc<Ended>);
+pub(crate) struct Inbox(Arc<Shared>);
 
-struct Ended {
+struct Shared {
+    turns: Semaphore,
+    /// The calls that have ended.
     numbers: Mutex<Vec<u64>>,
     reader: UnixStream,
     writer: UnixStream,
@@ -106,7 +115,7 @@ impl Inbox {
         let (reader, writer) = UnixStream::pair()?;
         reader.set_nonblocking(true)?;
         writer.set_nonblocking(true)?;
-        Ok(Self(Arc::new(Ended { numbers: Mutex::default(), reader, writer })))
+        Ok(Self(Arc::new(Shared { turns: Semaphore::new(REQUESTS_MAX), numbers: Mutex::default(), reader, writer })))
     }
 
     /// The socket that is readable while `take` has numbers.
@@ -124,7 +133,7 @@ impl Inbox {
 
 /// Reports the end of a call when it is dropped, and so also after a panic.
 struct Notice {
-    inbox: Arc<Ended>,
+    inbox: Arc<Shared>,
     number: u64,
 }
 

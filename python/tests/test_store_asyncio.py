@@ -14,6 +14,7 @@ import pytest
 from mycelium import _native, aio
 from mycelium.errors import StoreError
 from mycelium.store import Put
+from mycelium_devchain.subnet import Subnet
 from processes import DEADLINE_S, until
 from stores import store_in_memory
 
@@ -58,6 +59,16 @@ def test_large_range_is_read_in_pages(store):
         return [entry.key for entry in await store.range("", descending=True)]
 
     assert asyncio.run(use()) == [b"%02d" % number for number in reversed(range(12))]
+
+
+def test_burst_that_outlasts_the_timeout_waits_for_the_rate_limit():
+    async def use(store):
+        return await asyncio.gather(*(store.get("shared/missing") for _ in range(700)))
+
+    with Subnet(
+        validators=[50_000], miners=1, store={"limits": [{"to": "miner", "requests_per_second": 100}]}
+    ) as subnet:
+        assert asyncio.run(use(aio.Store(subnet.miners[0].directory / "store.sock", timeout=4))) == [None] * 700
 
 
 def test_cancelled_calls_leave_no_tasks():

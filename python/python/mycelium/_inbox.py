@@ -1,6 +1,7 @@
 """Lets asyncio tasks wait for native calls, without a thread."""
 
 import asyncio
+import contextvars
 import itertools
 import os
 import weakref
@@ -18,14 +19,15 @@ class Waiters:
         self._inbox = Inbox()
         self._numbers = itertools.count()
         self._futures: dict[int, asyncio.Future[None]] = {}
-        loop.add_reader(self._inbox.fileno(), self._wake)
+        # The reader would otherwise keep the first caller's context alive.
+        contextvars.Context().run(loop.add_reader, self._inbox.fileno(), self._wake)
 
-    async def wait(self, call: Call[_Result]) -> _Result:
-        """Run a call. Cancelling the task cancels it."""
+    async def wait(self, call: Call[_Result], is_queued: bool) -> _Result:
+        """Run a call. Cancelling the task cancels it. Only a few queued calls run at the same time."""
         number = next(self._numbers)
         self._futures[number] = ended = asyncio.get_running_loop().create_future()
         try:
-            call.start(self._inbox, number)
+            call.start(self._inbox, number, is_queued)
             await ended
             return call.result()
         finally:

@@ -98,11 +98,11 @@ async def _run(executor: DaemonPool, function: Callable[[], _Result]) -> _Result
         del future
 
 
-async def _suspend(native: Call[_Result]) -> _Result:
-    """Wait for a native call without a thread."""
+async def _suspend(native: Call[_Result], *, is_queued: bool = True) -> _Result:
+    """Wait for a native call without a thread. Watches and leases must not wait in the queue of requests."""
     _count(1)
     try:
-        return await _inbox.of_running_loop().wait(native)
+        return await _inbox.of_running_loop().wait(native, is_queued)
     finally:
         _count(-1)
 
@@ -228,11 +228,11 @@ class Lease:
 
     async def renew(self) -> None:
         """Start the time of the lease again."""
-        await _suspend(self.blocking._lease.renew())
+        await _suspend(self.blocking._lease.renew(), is_queued=False)
 
     async def revoke(self) -> None:
         """End the lease now, and delete its keys."""
-        await _suspend(self.blocking._lease.revoke())
+        await _suspend(self.blocking._lease.revoke(), is_queued=False)
 
     async def __aenter__(self) -> "Lease":
         self.blocking.__enter__()
@@ -260,7 +260,7 @@ class Watch(AsyncIterator[store.Event]):
             await asyncio.sleep(0)
             self._turn_ends = time.monotonic() + _TURN_SECONDS
         while (event := self._watch.take()) is None:
-            if not await _suspend(self._watch.readable(math.inf)):
+            if not await _suspend(self._watch.readable(math.inf), is_queued=False):
                 raise StopAsyncIteration
             self._turn_ends = time.monotonic() + _TURN_SECONDS
         return store.Event._make(event)
@@ -271,7 +271,7 @@ class Watch(AsyncIterator[store.Event]):
 
     async def __aenter__(self) -> "Watch":
         try:
-            await _suspend(self._watch.started())
+            await _suspend(self._watch.started(), is_queued=False)
         except BaseException:
             await self.aclose()
             raise
@@ -492,5 +492,5 @@ class Store:
         for watch in list(self._starting):
             # The watch raises its error when it is read.
             with suppress(StoreError):
-                await _suspend(watch._watch.started())
+                await _suspend(watch._watch.started(), is_queued=False)
             self._starting.discard(watch)
