@@ -68,6 +68,12 @@ fn router() -> Router {
 
     #[rustfmt::skip]
     let filters = [
+        // A request is compared with each route in turn, so those that are called for every peer come first.
+        json(path!("v1" / "wallet" / "sign").and(post("/v1/wallet/sign", WALLET_BODY_BYTES_MAX)).then(wallet::sign)),
+        json(path!("v1" / "requests" / "sign").and(post("/v1/requests/sign", HTTP_BODY_BYTES_MAX)).then(requests::sign)),
+        json(path!("v1" / "requests" / "verify").and(post("/v1/requests/verify", HTTP_BODY_BYTES_MAX)).then(requests::verify)),
+        json(path!("v1" / "sign").and(post("/v1/sign", BODY_BYTES_MAX)).then(sign::sign)),
+        // These routes report what the sidecar knows.
         json(path!("healthz").and(get("/healthz", Anonymous)).map(|_| admin::healthz())),
         json(path!("readyz").and(get("/readyz", Anonymous)).map(admin::readyz)),
         raw(path!("metrics").and(get("/metrics", Anonymous)).map(admin::metrics)),
@@ -93,9 +99,6 @@ fn router() -> Router {
         json(path!("v1" / "commitments").and(get("/v1/commitments", Owner)).and(query()).then(commitments::commitments)),
         json(path!("v1" / "commitments" / "revealed").and(get("/v1/commitments/revealed", Owner)).and(query()).then(commitments::revealed_commitments)),
         // These routes use the hotkey.
-        json(path!("v1" / "requests" / "sign").and(post("/v1/requests/sign", HTTP_BODY_BYTES_MAX)).then(requests::sign)),
-        json(path!("v1" / "requests" / "verify").and(post("/v1/requests/verify", HTTP_BODY_BYTES_MAX)).then(requests::verify)),
-        json(path!("v1" / "sign").and(post("/v1/sign", BODY_BYTES_MAX)).then(sign::sign)),
         json(path!("v1" / "signer").and(get("/v1/signer", Owner)).map(sign::signer)),
         json(path!("v1" / "signer" / "acknowledge").and(post("/v1/signer/acknowledge", BODY_BYTES_MAX)).map(sign::acknowledge)),
         submitted(path!("v1" / "weights").and(post("/v1/weights", BODY_BYTES_MAX)).then(submissions::weights)),
@@ -103,7 +106,6 @@ fn router() -> Router {
         submitted(path!("v1" / "commitments").and(post("/v1/commitments", BODY_BYTES_MAX)).then(submissions::commitment)),
         json(path!("v1" / "submissions").and(get("/v1/submissions", Owner)).then(submissions::list)),
         json(path!("v1" / "submissions" / KeySegment).and(get("/v1/submissions/{key}", Owner)).then(submissions::one)),
-        json(path!("v1" / "wallet" / "sign").and(post("/v1/wallet/sign", WALLET_BODY_BYTES_MAX)).then(wallet::sign)),
         submitted(path!("v1" / "wallet" / "calls").and(post("/v1/wallet/calls", BODY_BYTES_MAX)).then(wallet::submit)),
         json(path!("v1" / "wallet" / "report").and(post("/v1/wallet/report", BODY_BYTES_MAX)).map(wallet::report)),
         // These routes copy the program's directory.
@@ -115,7 +117,7 @@ fn router() -> Router {
     ];
 
     // Without boxes, the type of the filter and the size of its future would grow with each route.
-    let filter = filters.into_iter().reduce(|earlier, next| earlier.or(next).unify().boxed());
+    let filter = filters.into_iter().rev().reduce(|later, first| first.or(later).unify().boxed());
     Router { routes: routes.into_inner(), filter: filter.expect("the list is not empty") }
 }
 
