@@ -25,6 +25,15 @@ def substrate(chain: Devchain) -> SubstrateInterface:
     return get_substrate(subtensor_address=chain.url)
 
 
+def test_lookup_by_hotkey_follows_copies_and_changes(substrate):
+    metagraph, unused = (get_metagraph(substrate, NETUID, block=0) for _ in range(2))
+    assert metagraph.by_hotkey(DAVE).uid == 3
+    assert (metagraph, metagraph.model_dump()) == (unused, unused.model_dump())
+    assert metagraph.model_copy(update={"neurons": metagraph.neurons[:2]}).by_hotkey(DAVE) is None
+    metagraph.neurons.reverse()
+    assert [metagraph.by_hotkey(hotkey).hotkey for hotkey in (ALICE, DAVE)] == [ALICE, DAVE]
+
+
 def test_metagraph_has_a_row_for_each_neuron(substrate: SubstrateInterface) -> None:
     metagraph = get_metagraph(substrate, NETUID, block=0)
     array = metagraph.to_numpy()

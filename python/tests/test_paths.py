@@ -79,6 +79,10 @@ def loaded_by(modules: str) -> list[str]:
     return subprocess.check_output([sys.executable, "-c", program], text=True).split()
 
 
+def test_store_does_not_load_pydantic():
+    assert "pydantic" not in loaded_by("store")
+
+
 def test_own_modules_load_no_adapter() -> None:
     own = "auth, commitments, connection, metagraph, models, scores, sidecar, stake, store, subnets, wallet, weights"
     loaded = loaded_by(f"{own}, ValidatorClient")

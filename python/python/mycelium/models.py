@@ -6,6 +6,7 @@ works with a newer sidecar.
 
 from base64 import b64decode, b64encode
 from collections.abc import Sequence
+from functools import cached_property
 from hashlib import sha256
 from typing import Annotated
 
@@ -132,7 +133,15 @@ class Metagraph(NeuronTable, _Response):
 
     def by_hotkey(self, hotkey: str) -> Neuron | None:
         """Find the neuron with this hotkey."""
+        position = self._positions.get(hotkey, len(self.neurons))
+        if position < len(self.neurons) and self.neurons[position].hotkey == hotkey:
+            return self.neurons[position]
+        # The list may have changed since it was indexed, for example in a copy of this object.
         return next((neuron for neuron in self.neurons if neuron.hotkey == hotkey), None)
+
+    @cached_property
+    def _positions(self) -> dict[str, int]:
+        return {neuron.hotkey: position for position, neuron in enumerate(self.neurons)}
 
     def serving(self) -> list[Neuron]:
         """Return all neurons that have published an axon. These are the miners that a validator should query.

@@ -17,11 +17,11 @@ from mycelium import _arguments, _pod
 from mycelium._calls import Wait, block, finish
 from mycelium._native import StoreClient, StoreLease, StoreWatch
 from mycelium.errors import ArgumentError, StoreConnectionError, StoreError
-from mycelium.models import Access, Author, KeyAuthor
-from mycelium.sidecar import Sidecar
 
 if TYPE_CHECKING:
     from mycelium.locks import Leader, Lock
+    from mycelium.models import Access, Author, KeyAuthor
+    from mycelium.sidecar import Sidecar
 
 # Seconds. The election of a new leader takes a few seconds, and requests wait for it.
 _TIMEOUT = 10.0
@@ -383,22 +383,24 @@ class Store:
         *,
         prefix: bytes | str | None = None,
         hotkey: str | None = None,
-    ) -> Access:
+    ) -> "Access":
         """Explain whether the hotkey of the pod, or another `hotkey`, may use these keys in the store of the pod."""
         return self._sidecar().can_i(action, key, prefix=prefix, hotkey=hotkey)
 
-    def author(self, key: bytes | str) -> Author:
+    def author(self, key: bytes | str) -> "Author":
         """Return the current value of a key, with a proof of who has written it."""
         return self._sidecar().author(key)
 
-    def authors(self, prefix: bytes | str) -> list[KeyAuthor]:
+    def authors(self, prefix: bytes | str) -> list["KeyAuthor"]:
         """Return each key that starts with `prefix`, with the verified author of its current value.
 
         A key can change between two calls, so an author belongs to an `Entry` only if both have the same `revision`.
         """
         return self._sidecar().authors(prefix)
 
-    def _sidecar(self) -> Sidecar:
+    def _sidecar(self) -> "Sidecar":
+        from mycelium.sidecar import Sidecar  # noqa: PLC0415 - pydantic would triple the import time of this module
+
         if self._is_of_pod:
             return Sidecar()
         # A sidecar creates `store.sock` beside its own socket.
