@@ -34,8 +34,12 @@ impl Workload {
 
     /// Lists the workloads in the namespace, or in all namespaces. This takes two API requests.
     pub(crate) fn list(kubectl: &Kubectl, all_namespaces: bool) -> Result<Vec<Self>> {
-        let filter = format!("--all-namespaces={all_namespaces}");
-        match kubectl.get::<List<Self>>(&[&format!("{VALIDATORS},{MINERS}"), &filter]) {
+        Self::select(kubectl, &format!("--all-namespaces={all_namespaces}"))
+    }
+
+    /// Lists the workloads that a flag of `kubectl get` selects.
+    fn select(kubectl: &Kubectl, filter: &str) -> Result<Vec<Self>> {
+        match kubectl.get::<List<Self>>(&[&format!("{VALIDATORS},{MINERS}"), filter]) {
             Ok(list) => Ok(list.items),
             Err(error) if error.to_string().contains("doesn't have a resource type") => bail!(
                 "Mycelium is not installed in this cluster: install its charts, or select another cluster with --context"
@@ -56,7 +60,8 @@ impl Workload {
                 bail!("`{kind}` in `{text}` is not a supported kind: use NAME, validator/NAME or miner/NAME")
             }
         };
-        let mut workloads = Self::list(kubectl, false)?;
+        let escaped = name.replace('\\', r"\\").replace(',', r"\,").replace('=', r"\=");
+        let mut workloads = Self::select(kubectl, &format!("--field-selector=metadata.name={escaped}"))?;
         workloads.retain(|workload| workload.name() == name && kind.is_none_or(|kind| kind == workload.kind));
         if workloads.len() > 1 {
             bail!("a Validator and a Miner have the name `{name}`: use validator/{name} or miner/{name}");
