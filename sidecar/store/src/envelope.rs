@@ -17,12 +17,11 @@ use std::sync::Arc;
 
 use ed25519_dalek::{Signature, Signer as _, SigningKey, VerifyingKey};
 use serde::{Deserialize, Serialize};
-use sha2::{Digest as _, Sha256};
 use sidecar_util::{Hotkey, MemberId};
 
 use crate::budget::Budget;
 use crate::keyspace::{self, KeyspaceError, Put};
-use crate::proof::{Digest, Seal, Signer, Tree, VerifiedRoot, WIDTH, shared, statement, value_digest};
+use crate::proof::{Cached, Digest, Seal, Signer, Tree, WIDTH, sha256, shared, statement, value_digest};
 use crate::state::encode;
 use crate::{ReplicatedState, Reply};
 
@@ -105,7 +104,7 @@ impl Envelope {
         mut commands: Vec<keyspace::Command>,
     ) -> Self {
         let (rest, values) = digest(&mut commands);
-        let signature = key.sign(&statement(group, &hotkey, sequence, &rest, &values.root())).to_vec();
+        let signature = key.sign(&statement(group, &hotkey.to_string(), sequence, &rest, &values.root())).to_vec();
         Self { hotkey, sequence, commands, signature }
     }
 
@@ -113,8 +112,8 @@ impl Envelope {
     fn verify(&mut self, signer: &Signer) -> Result<(Signature, Digest, Tree), EnvelopeError> {
         let (rest, values) = digest(&mut self.commands);
         let signature = Signature::from_slice(&self.signature).map_err(|_| EnvelopeError::Signature)?;
-        let key = VerifyingKey::from_bytes(&signer.certificate.key).map_err(|_| EnvelopeError::UnknownKey)?;
-        let message = statement(&signer.group, &self.hotkey, self.sequence, &rest, &values.root());
+        let key = signer.key().ok_or(EnvelopeError::UnknownKey)?;
+        let message = statement(&signer.group, signer.address(), self.sequence, &rest, &values.root());
         // The certified key may belong to a later start of the sidecar.
         key.verify_strict(&message, &signature).map_err(|_| EnvelopeError::Signature)?;
         Ok((signature, rest, values))
@@ -134,7 +133,7 @@ fn for_each_put(commands: &mut [keyspace::Command], visit: &mut impl FnMut(&mut 
 fn digest(commands: &mut [keyspace::Command]) -> (Digest, Tree) {
     let mut taken = Vec::new();
     for_each_put(commands, &mut |put| taken.push((mem::take(&mut put.key), mem::take(&mut put.value))));
-    let rest = Sha256::digest(encode(&&*commands)).into();
+    let rest = sha256([&*encode(&&*commands)]);
     let values = taken.iter().map(|(key, value)| value_digest(key, value)).collect();
     let mut taken = taken.into_iter();
     for_each_put(commands, &mut |put| (put.key, put.value) = taken.next().unwrap_or_default());
@@ -258,24 +257,24 @@ impl ReplicatedState {
     pub(crate) fn certify(&mut self, certificate: Certificate) -> Result<(), EnvelopeError> {
         let group = self.check_certificate(&certificate)?.to_owned();
         let sender = self.sender(certificate.hotkey, certificate.generation);
-        let signer = Arc::new(Signer { group, certificate });
+        let signer = Arc::new(Signer::new(group, certificate));
         self.set_writer(sender, Writer { signer, sequence: u64::from(sender.replica) << REPLICA_SHIFT });
         Ok(())
     }
 
     pub(crate) fn open(&mut self, mut envelope: Envelope) -> Reply {
-        if let Err(error) = self.check(&mut envelope) {
-            return Reply::Envelope(Err(error));
-        }
-        let caller = envelope.hotkey.to_string();
+        let signer = match self.check(&mut envelope) {
+            Ok(signer) => signer,
+            Err(error) => return Reply::Envelope(Err(error)),
+        };
         let commands = envelope.commands.into_iter();
         let mut budget = Budget::default();
-        Reply::Envelope(Ok(commands.map(|command| budget.execute(self, Some(&caller), command)).collect()))
+        Reply::Envelope(Ok(commands.map(|command| budget.execute(self, Some(signer.address()), command)).collect()))
     }
 
     /// Verifies an envelope's signature and sequence number, records the number as used, and attaches a proof of
-    /// authorship to each put.
-    fn check(&mut self, envelope: &mut Envelope) -> Result<(), EnvelopeError> {
+    /// authorship to each put. Returns the envelope's signer.
+    fn check(&mut self, envelope: &mut Envelope) -> Result<Arc<Signer>, EnvelopeError> {
         let writer = self.writer_of(envelope)?;
         let signer = writer.signer.clone();
         let (signature, rest, values) = envelope.verify(&signer)?;
@@ -284,12 +283,13 @@ impl ReplicatedState {
         }
         let sender = self.sender(envelope.hotkey, envelope.sequence);
         self.set_writer(sender, Writer { signer: signer.clone(), sequence: envelope.sequence });
-        let verified = VerifiedRoot(values.root().into());
-        let seal = Seal { signer, sequence: envelope.sequence, rest, signature: signature.to_bytes(), verified };
+        let verified = Cached(values.root().into());
+        let signature = signature.to_bytes();
+        let seal = Seal { signer: signer.clone(), sequence: envelope.sequence, rest, signature, verified };
         let steps = values.into_steps(seal, &self.keyspace.proofs);
         let mut proofs = steps.iter().flat_map(|step| std::iter::repeat_n(step, WIDTH));
         for_each_put(&mut envelope.commands, &mut |put| put.proof = proofs.next().cloned());
-        Ok(())
+        Ok(signer)
     }
 
     /// Executes a caller's command, if the caller has permission at this moment.

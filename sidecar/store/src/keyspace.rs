@@ -48,10 +48,9 @@ pub use writers::{Author, Usage};
 
 use history::{History, Version};
 use leases::Leases;
-use sha2::{Digest as _, Sha256};
 use writers::Writers;
 
-use crate::proof::Memory;
+use crate::proof::{Memory, sha256};
 
 /// Memory overhead of each key, in bytes, in addition to its name.
 const KEY_OVERHEAD_BYTES: u64 = 112;
@@ -309,12 +308,9 @@ impl Keyspace {
 
     /// Adds a change to the digest.
     fn note<const N: usize>(&mut self, parts: [&[u8]; N]) {
-        let mut digest = Sha256::new_with_prefix(self.digest);
-        for part in parts {
-            digest.update(wide(part.len()).to_be_bytes());
-            digest.update(part);
-        }
-        self.digest = digest.finalize().into();
+        let lengths = parts.map(|part| wide(part.len()).to_be_bytes());
+        let framed = lengths.iter().zip(parts).flat_map(|(length, part)| [&length[..], part]);
+        self.digest = sha256(std::iter::once(&self.digest[..]).chain(framed));
     }
 
     /// Appends a version to the history of its key, and updates the key's lease and all size counters. Returns the

@@ -13,8 +13,8 @@ use std::sync::{Arc, OnceLock};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use ed25519_dalek::{Signature, VerifyingKey};
+use ring::digest::{Context, SHA256};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use sha2::{Digest as _, Sha256};
 use sidecar_util::Hotkey;
 use sidecar_util::proof::{AuthorBody, ValueProof};
 
@@ -65,7 +65,8 @@ pub fn check(body: &AuthorBody) -> Result<Hotkey, ProofError> {
         generation: proof.generation,
         signature: bytes::<64>("certificate", &proof.certificate)?.to_vec(),
     };
-    let statement = statement(&proof.group, &proof.hotkey, proof.sequence, &bytes("rest", &proof.rest)?, &digest);
+    let address = proof.hotkey.to_string();
+    let statement = statement(&proof.group, &address, proof.sequence, &bytes("rest", &proof.rest)?, &digest);
     check_signatures(&proof.group, &certificate, &statement, &bytes("signature", &proof.signature)?)?;
     Ok(proof.hotkey)
 }
@@ -87,24 +88,28 @@ fn bytes<const N: usize>(field: &'static str, text: &str) -> Result<[u8; N], Pro
     hex::decode_to_slice(text, &mut bytes).map(|()| bytes).map_err(|_| ProofError::Malformed(field))
 }
 
-/// Returns the text that a sidecar's certified key signs for an envelope.
-pub(crate) fn statement(group: &str, hotkey: &Hotkey, sequence: u64, rest: &Digest, root: &Digest) -> Vec<u8> {
+/// Returns the text that a sidecar's certified key signs for an envelope. `hotkey` is an SS58 address.
+pub(crate) fn statement(group: &str, hotkey: &str, sequence: u64, rest: &Digest, root: &Digest) -> Vec<u8> {
     let (rest, root) = (hex::encode(rest), hex::encode(root));
     format!("mycelium-store-envelope-v1:{group}:{hotkey}:{sequence}:{rest}:{root}").into_bytes()
 }
 
+/// Hashes the concatenation of `parts`. On processors without SHA instructions, `ring` is much faster than `sha2`.
+pub(crate) fn sha256<'a>(parts: impl IntoIterator<Item = &'a [u8]>) -> Digest {
+    let mut context = Context::new(&SHA256);
+    for part in parts {
+        context.update(part);
+    }
+    context.finish().as_ref().try_into().expect("a SHA-256 digest has 32 bytes")
+}
+
 pub(crate) fn value_digest(key: &[u8], value: &[u8]) -> Digest {
     let length = u64::try_from(key.len()).expect("no supported machine has lengths above 64 bits");
-    Sha256::new_with_prefix([0])
-        .chain_update(length.to_be_bytes())
-        .chain_update(key)
-        .chain_update(value)
-        .finalize()
-        .into()
+    sha256([&[0][..], &length.to_be_bytes(), key, value])
 }
 
 fn step_digest(digests: &[Digest; WIDTH]) -> Digest {
-    Sha256::new_with_prefix([1]).chain_update(digests.as_flattened()).finalize().into()
+    sha256([&[1], digests.as_flattened()])
 }
 
 /// Takes one step of a proof. Returns `None` if the step does not cover `digest`.
@@ -175,27 +180,49 @@ pub(crate) struct Seal {
     /// Digest of the commands without keys and values of their puts.
     pub(crate) rest: Digest,
     pub(crate) signature: [u8; 64],
-    pub(crate) verified: VerifiedRoot,
+    /// The root of the Merkle tree for which the signatures are known to be valid. A seal from a snapshot has none until
+    /// it is first verified.
+    pub(crate) verified: Cached<Digest>,
 }
 
-/// The root of the Merkle tree for which a seal's signatures are known to be valid. A seal from a snapshot has none
-/// until it is first verified. This is a cache, and so no part of the state.
+/// A value that is computed on first use. It is no part of the state, so comparisons ignore it.
 #[derive(Debug, Default)]
-pub(crate) struct VerifiedRoot(pub(crate) OnceLock<Digest>);
+pub(crate) struct Cached<T>(pub(crate) OnceLock<T>);
 
-impl PartialEq for VerifiedRoot {
+impl<T> PartialEq for Cached<T> {
     fn eq(&self, _: &Self) -> bool {
         true
     }
 }
 
-impl Eq for VerifiedRoot {}
+impl<T> Eq for Cached<T> {}
 
 /// The certificate of a sidecar's signing key, with the id of the group for which it is valid.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Signer {
     pub(crate) group: String,
     pub(crate) certificate: Certificate,
+    #[serde(skip)]
+    address: Cached<String>,
+    /// Boxed, because a decompressed key is large, and the signers of old values never need it.
+    #[serde(skip)]
+    key: Cached<Option<Box<VerifyingKey>>>,
+}
+
+impl Signer {
+    pub(crate) fn new(group: String, certificate: Certificate) -> Self {
+        Self { group, certificate, address: Cached::default(), key: Cached::default() }
+    }
+
+    /// Returns the hotkey's SS58 address.
+    pub(crate) fn address(&self) -> &str {
+        self.address.0.get_or_init(|| self.certificate.hotkey.to_string())
+    }
+
+    /// Returns the certified key, or `None` if it is not a point of the curve.
+    pub(crate) fn key(&self) -> Option<&VerifyingKey> {
+        self.key.0.get_or_init(|| VerifyingKey::from_bytes(&self.certificate.key).ok().map(Box::new)).as_deref()
+    }
 }
 
 impl Step {
@@ -222,9 +249,9 @@ impl Step {
     pub(crate) fn author(&self, key: &[u8], value: &[u8]) -> Option<Hotkey> {
         let (path, Seal { signer, sequence, rest, signature, verified }) = self.path();
         let digest = path.iter().try_fold(value_digest(key, value), |digest, step| parent_digest(&digest, step))?;
-        let Signer { group, certificate } = &**signer;
+        let Signer { group, certificate, .. } = &**signer;
         if verified.0.get() != Some(&digest) {
-            let statement = statement(group, &certificate.hotkey, *sequence, rest, &digest);
+            let statement = statement(group, signer.address(), *sequence, rest, &digest);
             check_signatures(group, certificate, &statement, signature).ok()?;
             verified.0.get_or_init(|| digest);
         }

@@ -175,11 +175,10 @@ impl Member {
 
     /// Executes a command of a caller on all members, and returns after it took effect on this one.
     pub(crate) async fn propose(&self, caller: &Caller, command: Command) -> Result<Reply, Status> {
-        let caller = caller.as_deref().map(str::to_owned);
         let reply = match &self.log {
             Log::Standalone(index) => {
                 let command = match caller {
-                    Some(caller) => sidecar_store::Command::Request { caller, command },
+                    Some(caller) => sidecar_store::Command::Request { caller: caller.to_string(), command },
                     None => sidecar_store::Command::Keys(command),
                 };
                 self.apply(index, command)?

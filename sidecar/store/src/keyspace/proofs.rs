@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use sidecar_util::proof::AuthorBody;
 
 use super::{Key, Keyspace};
-use crate::proof::{Content, Digest, Seal, Signer, Step, VerifiedRoot, WIDTH, shared};
+use crate::proof::{Cached, Content, Digest, Seal, Signer, Step, WIDTH, shared};
 
 /// One record in the proof section of a snapshot. Records refer to signers and proof steps by index. Each of the two is
 /// numbered from 0, in the order in which its records appear.
@@ -106,7 +106,7 @@ impl Parts {
             Part::Digests { digests, next } => Content::Digests(digests, step(next)?),
             Part::Seal { signer, sequence, rest, signature } => {
                 let signer = self.signers.get(usize::try_from(signer).ok()?)?.clone();
-                let (signature, verified) = (signature.try_into().ok()?, VerifiedRoot::default());
+                let (signature, verified) = (signature.try_into().ok()?, Cached::default());
                 Content::Seal(Seal { signer, sequence, rest, signature, verified })
             }
         };
