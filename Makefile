@@ -37,6 +37,8 @@ export MYCELIUM_DEVCHAIN := $(BIN)/mycelium-devchain
 export MYCELIUM_OPERATOR := $(BIN)/mycelium-operator
 export MYCELIUM_PLUGIN := $(BIN)/kubectl-mycelium
 export MYCELIUM_SIDECAR := $(BIN)/mycelium-sidecar
+# The sidecar of `make install`, which the benchmarks compare with the optimised one.
+export MYCELIUM_LITE_SIDECAR := $(CARGO_TARGET_DIR)/release-lite/mycelium-sidecar
 
 .PHONY: help
 help: ## List the main targets
@@ -272,6 +274,9 @@ COMMA := ,
 .PHONY: bench
 bench: ## Measure the optimised programs, and write the tables of docs/benchmarks.md. ONLY=prefix,prefix measures others, and leaves the page alone
 	@rm -f $(REPORT)
+ifneq ($(findstring store,$(or $(ONLY),store)),)
+	@cargo build --profile release-lite --workspace --bin mycelium-sidecar
+endif
 ifeq ($(ONLY),)
 	@# A missed limit is written too. The page has no row for 10,000 nodes.
 	@status=0; NODES_MAX=2000 $(MAKE) --no-print-directory measure PROFILE=release ONLY="$$(e2e/benches/page.py names)" || status=$$?; \
@@ -327,7 +332,8 @@ check: $(DENY) $(GO) $(HELM) $(SHELLCHECK) $(VENV)/.test ## Run the quick checks
 	@cd e2e/endurance && $(VENV)/bin/mypy
 	@cd e2e/benches/sidecar && MYPYPATH=../../subnet/tests:../../devchain/python $(VENV)/bin/mypy --strict doctor.py health.py hook.py fleet.py faults.py stray.py validators.py
 	@cd e2e/benches/sidecar && $(VENV)/bin/mypy --strict --ignore-missing-imports validator.py
-	@MYPYPATH=python/python $(VENV)/bin/mypy --strict --follow-imports=silent e2e/benches/store/leader.py
+	@MYPYPATH=python/python $(VENV)/bin/mypy --strict --follow-imports=silent e2e/benches/store/leader.py e2e/benches/store/client_loads.py
+	@MYPYPATH=python/python:e2e/devchain/python:e2e/judges $(VENV)/bin/mypy --strict --follow-imports=silent e2e/benches/store/client.py
 
 # In the dev profile, Clippy and rustdoc share the macros and build scripts of the tests.
 .PHONY: lint

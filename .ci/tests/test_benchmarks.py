@@ -27,6 +27,12 @@ def test_rows_show_figure_other_side_and_missed_limit():
     ]
 
 
+def test_row_of_alternating_rounds_has_their_range():
+    result = COMPARED | {"ratio": 1.495, "ratio_range": [1.21, 1.68], "bar_is_maximum": True, "pass": False}
+    row = PAGE["filled"]("| a <!-- a --> | | |", {"a": result})
+    assert row == "| a <!-- a --> | 0.31 ms, or 1.5 times as much (1.2 to 1.7) | 0.21 ms (etcd) |"
+
+
 def test_row_with_several_names_has_both_sides_in_each_cell():
     results = {"a": COMPARED | {"pass": True}, "b": COMPARED | {"pass": False}}
     row = PAGE["filled"]("| two <!-- a b --> | | |", results)

@@ -66,7 +66,12 @@ def cells(result: dict[str, Any] | None) -> list[str]:
     other = ""
     if result["baseline"] is not None:
         other = f"{figure(result['baseline'], result['unit'])} ({result['baseline_name']})"
-    return [figure(result["ours"], result["unit"]), other, fails_at(result)]
+    ours = figure(result["ours"], result["unit"])
+    if result.get("ratio_range"):
+        lowest, highest = (figure(ratio, "") for ratio in result["ratio_range"])
+        relation = "much" if result["bar_is_maximum"] else "fast"
+        ours += f", or {figure(result['ratio'], 'times')} as {relation} ({lowest} to {highest})"
+    return [ours, other, fails_at(result)]
 
 
 def pair(result: dict[str, Any] | None) -> str:

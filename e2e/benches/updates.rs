@@ -60,7 +60,7 @@ fn costs() -> Result<Vec<Measured>> {
                 "restarts" if GOOD.contains(&row) => Some(1.0),
                 _ => None,
             };
-            let baseline = Some(Baseline { name: "Watchtower", value: theirs });
+            let baseline = Some(Baseline::new("Watchtower", theirs));
             let bar = ratio_max.map(|ratio| (Good::Below, ratio));
             all.push(Measured { name: name(row, measure), unit, ours, baseline, bar });
         }

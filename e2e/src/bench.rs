@@ -44,6 +44,15 @@ pub struct Baseline {
     pub name: &'static str,
     /// Result, in the same unit as [`Measured::ours`].
     pub value: f64,
+    /// The lowest and the highest [`Measured::ratio`] of a single round, if both sides were measured in turns.
+    ratio_range: Option<(f64, f64)>,
+}
+
+impl Baseline {
+    /// A reference without single rounds.
+    pub fn new(name: &'static str, value: f64) -> Self {
+        Self { name, value, ratio_range: None }
+    }
 }
 
 /// One line of the report.
@@ -63,6 +72,21 @@ pub struct Measured {
 }
 
 impl Measured {
+    /// The medians of rounds in which both sides were measured in turns. Each round has Mycelium's value first.
+    pub fn of_rounds(
+        name: &'static str,
+        unit: &'static str,
+        baseline: &'static str,
+        rounds: &[(f64, f64)],
+        bar: Option<(Good, f64)>,
+    ) -> Self {
+        let measured = |ours, baseline| Self { name, unit, ours, baseline: Some(baseline), bar };
+        let ratios = rounds.iter().filter_map(|&(ours, other)| measured(ours, Baseline::new(baseline, other)).ratio());
+        let ratio_range = ratios.clone().reduce(f64::min).zip(ratios.reduce(f64::max));
+        let (ours, others) = rounds.iter().copied().unzip();
+        measured(median(ours), Baseline { name: baseline, value: median(others), ratio_range })
+    }
+
     /// `ours` divided by the baseline. If the bar is a minimum, the inverse: how many times faster Mycelium is. Both values must be
     /// times.
     pub fn ratio(&self) -> Option<f64> {
@@ -93,6 +117,7 @@ impl Measured {
             "baseline": self.baseline.as_ref().map(|baseline| rounded(baseline.value)),
             "baseline_name": self.baseline.as_ref().map(|baseline| baseline.name),
             "ratio": self.ratio().map(rounded),
+            "ratio_range": self.baseline.as_ref().and_then(|baseline| baseline.ratio_range),
             "bar": self.bar.map(|(_, bar)| bar),
             "bar_is_maximum": matches!(self.bar, Some((Good::Below, _))),
             "pass": self.passes(),
@@ -110,6 +135,9 @@ impl std::fmt::Display for Measured {
                 (true, _) => "faster than",
             };
             write!(f, " {ratio:.2} times {relation} {} ({:.2} {})", baseline.name, baseline.value, self.unit)?;
+            if let Some((lowest, highest)) = baseline.ratio_range {
+                write!(f, ", {lowest:.2} to {highest:.2} in single rounds,")?;
+            }
         }
         if let Some((_, bar)) = self.bar {
             write!(f, " bar {bar} {}", if self.passes() { "ok" } else { "MISSED" })?;
@@ -216,7 +244,7 @@ mod tests {
     use super::*;
 
     fn measured(ours: f64, baseline: Option<f64>, bar: Option<(Good, f64)>) -> Measured {
-        let baseline = baseline.map(|value| Baseline { name: "other 1.0", value });
+        let baseline = baseline.map(|value| Baseline::new("other 1.0", value));
         Measured { name: "a_ms", unit: "ms", ours, baseline, bar }
     }
 
@@ -232,6 +260,14 @@ mod tests {
     }
 
     #[test]
+    fn range_compares_the_sides_of_each_round() {
+        let rounds = [(1.0, 4.0), (4.0, 8.0), (2.0, 6.0)];
+        let measured = Measured::of_rounds("a_ms", "ms", "other 1.0", &rounds, Some((Good::Above, 2.0)));
+        assert_eq!(measured.ratio(), Some(3.0));
+        assert_eq!(measured.json()["ratio_range"], json!([2.0, 4.0]));
+    }
+
+    #[test]
     fn report_keeps_results_of_other_benchmarks() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("bench/report.json");
@@ -239,8 +275,8 @@ mod tests {
         merge(&path, &[measured(4.0, Some(8.0), Some((Good::Above, 2.0)))]).unwrap();
         let report: Value = serde_json::from_slice(&std::fs::read(&path).unwrap()).unwrap();
         let expected = json!([
-            {"name": "a_ms", "unit": "ms", "ours": 4.0, "baseline": 8.0, "baseline_name": "other 1.0", "ratio": 2.0, "bar": 2.0, "bar_is_maximum": false, "pass": true},
-            {"name": "b_ms", "unit": "ms", "ours": 2.0, "baseline": null, "baseline_name": null, "ratio": null, "bar": null, "bar_is_maximum": false, "pass": true},
+            {"name": "a_ms", "unit": "ms", "ours": 4.0, "baseline": 8.0, "baseline_name": "other 1.0", "ratio": 2.0, "ratio_range": null, "bar": 2.0, "bar_is_maximum": false, "pass": true},
+            {"name": "b_ms", "unit": "ms", "ours": 2.0, "baseline": null, "baseline_name": null, "ratio": null, "ratio_range": null, "bar": null, "bar_is_maximum": false, "pass": true},
         ]);
         assert_eq!(report, expected);
     }

@@ -61,7 +61,7 @@ pub(crate) fn measure() -> Result<Vec<Measured>> {
     let tar = ["exec", "--namespace", subnet.name(), POD, "--container=main", "--", "tar", "cz", "-C", "/data", "."];
     let (value, _) = run(subnet.world.kubectl.command(&tar).stdout(File::create(directory.path().join("tar"))?))?;
 
-    let baseline = Some(Baseline { name: "kubectl exec with tar cz", value });
+    let baseline = Some(Baseline::new("kubectl exec with tar cz", value));
     let memory = |name, ours| Measured { name, unit: "MB", ours, baseline: None, bar: Some((Good::Below, 200.0)) };
     let time = Measured { name: NAMES[0], unit: "s", ours: seconds, baseline, bar: Some((Good::Below, 1.25)) };
     Ok(vec![time, memory(NAMES[1], of_all), memory(NAMES[2], of_tenth)])

@@ -154,7 +154,7 @@ pub(crate) fn measure() -> Result<Vec<Measured>> {
 
     let limited = |name, unit, ours, bar| Measured { name, unit, ours, baseline: None, bar: Some((Good::Below, bar)) };
     let compared = |name, unit, ours, (other, value), bar| Measured {
-        baseline: Some(Baseline { name: other, value }),
+        baseline: Some(Baseline::new(other, value)),
         ..limited(name, unit, ours, bar)
     };
     Ok(vec![

@@ -196,7 +196,7 @@ struct Fleet {
     client: Client,
 }
 
-fn namespace(node: usize) -> String {
+pub(crate) fn namespace(node: usize) -> String {
     format!("bench-{}", node % NAMESPACES)
 }
 
@@ -204,7 +204,7 @@ fn kind(node: usize) -> &'static str {
     if node.is_multiple_of(VALIDATORS_EVERY) { "Validator" } else { "Miner" }
 }
 
-fn name(node: usize) -> String {
+pub(crate) fn name(node: usize) -> String {
     format!("node-{node}")
 }
 

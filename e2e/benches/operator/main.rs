@@ -27,6 +27,8 @@ fn main() -> ExitCode {
     run(vec![
         Bench::new(&NAMES, || block_on(fleet::measure())),
         Bench::new(&[plugin::STATUS], || block_on(plugin::measure())),
+        Bench::new(&plugin::RATIOS, || block_on(plugin::compare())),
+        Bench::new(&plugin::SCALE, || block_on(plugin::scale())),
     ])
 }
 

@@ -1,37 +1,131 @@
-//! `kubectl mycelium status` with many validators.
+//! The plugin's commands with many validators. Their pods never start, so no command waits for a sidecar.
 
-use std::path::PathBuf;
-use std::process::Command;
+use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::net::TcpStream;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
 use std::time::Instant;
 
-use anyhow::ensure;
-use e2e::bench::{Measured, median, ms};
+use anyhow::{Context as _, ensure};
+use e2e::bench::process::Process;
+use e2e::bench::{Baseline, Good, Measured, median, ms};
 use e2e::cluster::programs::Programs;
-use e2e::command;
 use e2e::layout::Layout;
+use tempfile::TempDir;
 
+use crate::api_server::ApiServer;
 use crate::below;
-use crate::fleet::{program, with_validators};
+use crate::fleet::{name, namespace, program, with_validators};
 
 pub(crate) const STATUS: &str = "plugin_status_100_ms";
-const VALIDATORS: usize = 100;
+/// Results of [`compare`].
+pub(crate) const RATIOS: [&str; 2] = ["plugin_status_30_ratio", "plugin_why_30_ratio"];
+/// Results of [`scale`].
+pub(crate) const SCALE: [&str; 5] =
+    ["plugin_10x_status", "plugin_10x_why", "plugin_10x_env", "plugin_10x_top", "plugin_10x_dashboard"];
 const ROUNDS: usize = 11;
 
 pub(crate) async fn measure() -> anyhow::Result<Vec<Measured>> {
-    let programs = Programs::chosen(&Layout::new(std::env::var_os("MYCELIUM_HOME").map(PathBuf::from))?)?;
-    let cache = tempfile::tempdir()?;
+    const VALIDATORS: usize = 100;
     let times = with_validators(VALIDATORS, |server| {
-        let mut status = Command::new(program("MYCELIUM_PLUGIN")?);
-        status.args(["status", "--all-namespaces"]).env("KUBECONFIG", server.kubeconfig("user")?);
-        status.env("KUBECTL_PATH", programs.path("kubectl")).env("KUBECACHEDIR", cache.path());
-        let once = |_| {
-            let started = Instant::now();
-            let table = command::run(&mut status)?;
-            let took = ms(started.elapsed());
-            ensure!(table.lines().count() == 1 + VALIDATORS, "{table}");
-            Ok(took)
-        };
+        let user = User::new(server)?;
+        let once = |_| user.time_ms(&user.plugin, &["status"], 1 + VALIDATORS);
         (0..ROUNDS).map(once).collect()
     });
     Ok(vec![below(STATUS, "ms", median(times.await?), 1000.0)])
+}
+
+/// Times `status` and `why` in turns with `kubectl get validators`.
+pub(crate) async fn compare() -> anyhow::Result<Vec<Measured>> {
+    const VALIDATORS: usize = 30;
+    with_validators(VALIDATORS, |server| {
+        let user = User::new(server)?;
+        let (mut status, mut why) = (Vec::new(), Vec::new());
+        for _ in 0..ROUNDS {
+            let get = user.time_ms(&user.kubectl, &["get", "validators"], 1 + VALIDATORS)?;
+            status.push((user.time_ms(&user.plugin, &["status"], 1 + VALIDATORS)?, get));
+            why.push((user.time_ms(&user.plugin, &["why", &name(0)], 1)?, get));
+        }
+        let ratio = |name, rounds, bar| {
+            Measured::of_rounds(name, "ms", "kubectl get validators", rounds, Some((Good::Below, bar)))
+        };
+        Ok(vec![ratio(RATIOS[0], &status, 2.0), ratio(RATIOS[1], &why, 3.0)])
+    })
+    .await
+}
+
+/// Times the commands with 100 validators, relative to 10.
+pub(crate) async fn scale() -> anyhow::Result<Vec<Measured>> {
+    let times = |server: &ApiServer| {
+        let (user, name) = (User::new(server)?, name(0));
+        let mut medians = Vec::new();
+        for args in [&["status"][..], &["why", &name], &["env", &name], &["top"]] {
+            let times = (0..ROUNDS).map(|_| user.time_ms(&user.plugin, args, 0));
+            medians.push(median(times.collect::<Result<_, _>>()?));
+        }
+        medians.push(median((0..ROUNDS).map(|_| user.dashboard_ms()).collect::<Result<_, _>>()?));
+        Ok(medians)
+    };
+    let (few, many) = (with_validators(10, times).await?, with_validators(100, times).await?);
+    let measured = |(name, (few, ours))| {
+        let baseline = Some(Baseline::new("10 validators", few));
+        Measured { name, unit: "ms", ours, baseline, bar: Some((Good::Below, 10.0)) }
+    };
+    Ok(SCALE.into_iter().zip(few.into_iter().zip(many)).map(measured).collect())
+}
+
+/// Somebody with a kubeconfig and a discovery cache of their own.
+struct User {
+    kubectl: PathBuf,
+    plugin: PathBuf,
+    kubeconfig: PathBuf,
+    cache: TempDir,
+}
+
+impl User {
+    fn new(server: &ApiServer) -> anyhow::Result<Self> {
+        let programs = Programs::chosen(&Layout::new(std::env::var_os("MYCELIUM_HOME").map(PathBuf::from))?)?;
+        Ok(Self {
+            kubectl: programs.path("kubectl"),
+            plugin: program("MYCELIUM_PLUGIN")?,
+            kubeconfig: server.kubeconfig("user")?,
+            cache: tempfile::tempdir()?,
+        })
+    }
+
+    /// Returns a command for the validators' namespace.
+    fn command(&self, program: &Path, args: &[&str]) -> Command {
+        let mut command = Command::new(program);
+        command.args(args).args(["--namespace", &namespace(0)]).env("KUBECONFIG", &self.kubeconfig);
+        command.env("KUBECTL_PATH", &self.kubectl).env("KUBECACHEDIR", self.cache.path());
+        command
+    }
+
+    /// Runs a command, which must print at least `lines` lines.
+    fn time_ms(&self, program: &Path, args: &[&str], lines: usize) -> anyhow::Result<f64> {
+        let started = Instant::now();
+        let output = self.command(program, args).output()?;
+        let took = ms(started.elapsed());
+        // `why` exits with code 2, because the pods never start.
+        let has_succeeded = output.status.success() || (args[0] == "why" && output.status.code() == Some(2));
+        ensure!(has_succeeded && String::from_utf8_lossy(&output.stdout).lines().count() >= lines, "{output:?}");
+        Ok(took)
+    }
+
+    /// Returns the time from the start of the dashboard until it has served the list of validators.
+    fn dashboard_ms(&self) -> anyhow::Result<f64> {
+        let started = Instant::now();
+        let mut command = self.command(&self.plugin, &["dashboard", "--no-browser"]);
+        let mut dashboard = Process(command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn()?);
+        let mut url = String::new();
+        BufReader::new(dashboard.stdout.take().context("the output is not piped")?).read_line(&mut url)?;
+        let (address, token) = url.trim().trim_start_matches("http://").split_once("/#token=").context(url.clone())?;
+
+        let (mut stream, mut response) = (TcpStream::connect(address)?, String::new());
+        let headers = format!("Host: {address}\r\nAuthorization: Bearer {token}\r\nConnection: close");
+        stream.write_all(format!("GET /data/ HTTP/1.1\r\n{headers}\r\n\r\n").as_bytes())?;
+        stream.read_to_string(&mut response)?;
+        ensure!(response.contains(&name(0)), "{response}");
+        Ok(ms(started.elapsed()))
+    }
 }

@@ -66,7 +66,7 @@ pub(crate) fn large_metagraph() -> anyhow::Result<Vec<Measured>> {
 }
 
 fn compared(name: &'static str, warm: Vec<f64>, sdk: f64) -> Measured {
-    let baseline = Some(Baseline { name: "bittensor 11.3.11 neurons lite", value: sdk });
+    let baseline = Some(Baseline::new("bittensor 11.3.11 neurons lite", sdk));
     Measured { name, unit: "ms", ours: median(warm), baseline, bar: Some((Good::Above, 5.0)) }
 }
 

@@ -11,6 +11,6 @@ pub(crate) const NAMES: [&str; 1] = ["health_check_ratio"];
 pub(crate) fn against_the_sdk() -> anyhow::Result<Vec<Measured>> {
     let [name] = NAMES;
     let [ours, value]: [f64; 2] = python::run("health.py", name)?.as_slice().try_into()?;
-    let baseline = Some(Baseline { name: "bittensor 11.3.11", value });
+    let baseline = Some(Baseline::new("bittensor 11.3.11", value));
     Ok(vec![Measured { name, unit: "s", ours, baseline, bar: Some((Good::Above, 2.0)) }])
 }

@@ -67,7 +67,7 @@ pub(crate) fn verification() -> anyhow::Result<Vec<Measured>> {
             signatures.push(signature_us());
         }
         let rate = median(rates);
-        let baseline = Some(Baseline { name: "schnorrkel, only the signature", value: median(signatures) });
+        let baseline = Some(Baseline::new("schnorrkel, only the signature", median(signatures)));
         Ok(vec![
             figure(signed, "1/s", rate, None),
             Measured { name: ratio, unit: "us", ours: 1e6 / rate, baseline, bar: Some((Good::Below, 1.0)) },

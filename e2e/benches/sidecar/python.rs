@@ -14,7 +14,7 @@ pub(crate) fn ratio(names: &'static [&'static str; 1], baseline: &'static str, b
         let [name] = *names;
         let results = run("python.py", name)?;
         ensure!(results.len() == 2, "python.py {name}: expected 2 results, got {results:?}");
-        let baseline = Some(Baseline { name: baseline, value: results[1] });
+        let baseline = Some(Baseline::new(baseline, results[1]));
         Ok(vec![Measured { name, unit: "ms", ours: results[0], baseline, bar: Some((Good::Above, bar)) }])
     })
 }
@@ -35,7 +35,7 @@ pub(crate) fn sealed() -> Bench<'static> {
     Bench::new(&[NAME], || {
         let results = run("python.py", NAME)?;
         ensure!(results.len() == 2, "python.py {NAME}: expected 2 results, got {results:?}");
-        let baseline = Some(Baseline { name: "a response of 2 MB", value: results[1] });
+        let baseline = Some(Baseline::new("a response of 2 MB", results[1]));
         Ok(vec![Measured { name: NAME, unit: "ms", ours: results[0], baseline, bar: Some((Good::Below, 12.0)) }])
     })
 }
@@ -45,7 +45,7 @@ pub(crate) fn hook_signatures() -> Bench<'static> {
     const NAME: &str = "hook_sign_256_ratio";
     Bench::new(&[NAME], || {
         let (ours, value) = with_and_without_hook(NAME)?;
-        let baseline = Some(Baseline { name: "bittensor-wallet with a local key", value });
+        let baseline = Some(Baseline::new("bittensor-wallet with a local key", value));
         // Known: each signature is a request to the sidecar, which takes several times as long as the signature itself.
         // The ratio is highest when the program and the sidecar run on the same core.
         Ok(vec![Measured { name: NAME, unit: "ms", ours, baseline, bar: None }])

@@ -7,6 +7,7 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
+use e2e::bench::chain::cpu_s;
 use e2e::bench::free_ports;
 use e2e::bench::process::Process;
 use e2e::cluster::pki::Pair;
@@ -47,18 +48,25 @@ pub(crate) struct Group {
 impl Group {
     /// Starts three sidecars, which know this chain.
     pub(crate) async fn sidecars(chain: &str) -> anyhow::Result<Self> {
-        Self::start(chain, None, drop).await
+        Self::start(&sidecar()?, chain, None, drop).await
+    }
+
+    /// Starts three sidecars of the profile that `make install` builds, without a chain.
+    pub(crate) async fn lite_sidecars() -> anyhow::Result<Self> {
+        let program = std::env::var_os("MYCELIUM_LITE_SIDECAR");
+        let program = program.context("MYCELIUM_LITE_SIDECAR is not set: run `make bench`")?;
+        Self::start(program.as_ref(), store::NO_CHAIN, None, drop).await
     }
 
     /// Like [`Self::sidecars`], with the store settings of a new Network, in which the validators are no owners.
     pub(crate) async fn with_defaults(chain: &str) -> anyhow::Result<Self> {
-        Self::start(chain, Some(json!({})), drop).await
+        Self::start(&sidecar()?, chain, Some(json!({})), drop).await
     }
 
     /// Starts three sidecars without a chain, and waits until their store has this size.
     pub(crate) async fn of_size(size_mib: u32) -> anyhow::Result<Self> {
         let settings = json!({ "owners": store::HOTKEYS, "size_mib": size_mib });
-        let (group, started) = (Self::start(store::NO_CHAIN, Some(settings), drop).await?, Instant::now());
+        let (group, started) = (Self::start(&sidecar()?, store::NO_CHAIN, Some(settings), drop).await?, Instant::now());
         while group.members[0].status().await?.size_bytes != i64::from(size_mib) << 20 {
             ensure!(started.elapsed() < PATIENCE, "the store has not got the size of {size_mib} MiB");
             sleep(PAUSE).await;
@@ -68,12 +76,16 @@ impl Group {
 
     /// Like [`Self::sidecars`]. `started` gets the id of each process as soon as it exists.
     pub(crate) async fn sidecars_with(chain: &str, started: impl FnMut(u32)) -> anyhow::Result<Self> {
-        Self::start(chain, None, started).await
+        Self::start(&sidecar()?, chain, None, started).await
     }
 
-    async fn start(chain: &str, settings: Option<Value>, mut started: impl FnMut(u32)) -> anyhow::Result<Self> {
+    async fn start(
+        program: &Path,
+        chain: &str,
+        settings: Option<Value>,
+        mut started: impl FnMut(u32),
+    ) -> anyhow::Result<Self> {
         let (folder, peers) = (tempfile::tempdir()?, free_addresses()?);
-        let program = sidecar()?;
         let members = store::members(folder.path(), &peers, chain)?;
         let members = members.into_iter().map(|member| {
             if let Some(settings) = &settings {
@@ -83,7 +95,7 @@ impl Group {
                 std::fs::write(file, network.to_string())?;
             }
             let args = member.args.iter().map(OsString::from).collect();
-            Member::start(member.url(), (program.clone(), args)).inspect(|member| started(member.pid()))
+            Member::start(member.url(), (program.to_owned(), args)).inspect(|member| started(member.pid()))
         });
         Self { members: members.collect::<Result<_, _>>()?, peers, _folder: folder }.complete().await
     }
@@ -154,6 +166,11 @@ impl Group {
     /// Addresses for etcd's clients.
     pub(crate) fn urls(&self) -> String {
         self.members.iter().map(|member| member.url.as_str()).collect::<Vec<_>>().join(",")
+    }
+
+    /// CPU time that all members have used, in seconds.
+    pub(crate) fn cpu_s(&self) -> anyhow::Result<f64> {
+        self.members.iter().map(|member| cpu_s(member.pid())).sum()
     }
 
     /// Position of the leader, as soon as a running member knows one that runs.

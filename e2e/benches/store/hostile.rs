@@ -62,7 +62,7 @@ pub(crate) fn measure() -> anyhow::Result<Vec<Measured>> {
 
         let peaks = group.members.iter().map(|member| peak_mb(member.pid())).collect::<Result<Vec<_>, _>>()?;
         let (peak, [rss, ratio]) = (peaks.into_iter().fold(0.0, f64::max), NAMES);
-        let baseline = Some(Baseline { name: "no miners", value: quiet });
+        let baseline = Some(Baseline::new("no miners", quiet));
         Ok(vec![
             Measured { name: rss, unit: "MB", ours: peak, baseline: None, bar: Some((Good::Below, 200.0)) },
             // Known: on two cores, the validators wait for a processor while they serve the miners.

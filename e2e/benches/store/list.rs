@@ -39,7 +39,7 @@ pub(crate) fn measure() -> anyhow::Result<Vec<Measured>> {
             ours.push(time_ms(&mut list, HOTKEYS[0])?);
             theirs.push(time_ms(&mut get, "many/")?);
         }
-        let baseline = Some(Baseline { name: ETCD, value: median(theirs) });
+        let baseline = Some(Baseline::new(ETCD, median(theirs)));
         Ok(vec![Measured { name: NAME, unit: "ms", ours: median(ours), baseline, bar: Some((Good::Below, 3.0)) }])
     })
 }

@@ -1,10 +1,11 @@
 //! Compares a store of three sidecars with three etcd members on the same host, using etcd's own load generator.
-//! `make bench` sets `MYCELIUM_DEVCHAIN` and `MYCELIUM_SIDECAR` to the paths of the binaries.
+//! `make bench` sets `MYCELIUM_DEVCHAIN`, `MYCELIUM_SIDECAR` and `MYCELIUM_LITE_SIDECAR` to the paths of the binaries.
 //!
 //! Each ratio is Mycelium's throughput or latency divided by etcd's. `KILLS=100` sets how many leaders are killed.
 
 mod attacks;
 mod cgroup;
+mod client;
 mod failover;
 mod group;
 mod hostile;
@@ -21,8 +22,9 @@ use e2e::bench::{Bench, run};
 
 fn main() -> ExitCode {
     run(vec![
-        Bench::new(&load::RATIOS, load::ratios),
-        Bench::new(&[load::WATCH], load::watch),
+        Bench::new(&load::names(), load::ratios),
+        Bench::new(&client::ASYNCIO, client::asyncio),
+        Bench::new(&client::RANGES, client::ranges),
         Bench::new(&load::MANY_KEYS, load::many_keys),
         Bench::new(&[list::NAME], list::measure),
         Bench::new(&rounds::NAMES, rounds::measure),

@@ -4,7 +4,7 @@
 //! own connection: through its `store connect` process in Mycelium, and with its own user in etcd.
 
 use std::io::{BufRead as _, BufReader, Write as _};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{ChildStdout, Command, Stdio};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -15,7 +15,8 @@ use e2e::bench::{Baseline, Good, Measured, median};
 use e2e::cluster::pki::{Pki, Subject};
 
 use crate::attacks::{Attackers, WITH_PERMIT};
-use crate::group::{ETCD, Group, judges, sidecar};
+use crate::client::python;
+use crate::group::{ETCD, Group, judges};
 use crate::miner::{Miner, hotkey, start_chain};
 use crate::wait;
 
@@ -39,7 +40,7 @@ pub(crate) fn measure() -> anyhow::Result<Vec<Measured>> {
     let [quiet, etcd, hostile] = usual_subnet_ms()?;
     let large = large_subnet_ms()?;
     let row = |name, ours, (other, value), bar| {
-        let baseline = Some(Baseline { name: other, value });
+        let baseline = Some(Baseline::new(other, value));
         Measured { name, unit: "ms", ours, baseline, bar: Some((Good::Below, bar)) }
     };
     Ok(vec![
@@ -120,11 +121,9 @@ impl Rounds {
         answer.args(miners.iter().map(|(number, url)| format!("{}={url}", hotkey(*number))));
         let answering = Program::start(&mut answer)?;
 
-        let home = std::env::var_os("MYCELIUM_HOME").context("MYCELIUM_HOME is not set: run `make bench`")?;
-        let mut lead = Command::new(PathBuf::from(home).join("venv/bin/python"));
-        lead.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/benches/store/leader.py")).arg(url).arg(authority);
+        let mut lead = python("leader.py")?;
+        lead.arg(url).arg(authority);
         lead.args(miners.iter().map(|(number, _)| hotkey(*number).to_string()));
-        lead.env("PYTHONPATH", sidecar()?.with_file_name("package"));
         Ok(Self { leader: Program::start(&mut lead)?, miners: answering })
     }
 

@@ -31,7 +31,7 @@ const PATIENCE: Duration = Duration::from_mins(5);
 pub(crate) fn measure() -> anyhow::Result<Vec<Measured>> {
     let (default, large) = (wait(full_store(64))?, wait(full_store(640))?);
     let ratio = |name, unit, ours, value| {
-        let baseline = Some(Baseline { name: "64 MiB", value });
+        let baseline = Some(Baseline::new("64 MiB", value));
         Measured { name, unit, ours, baseline, bar: Some((Good::Below, 11.0)) }
     };
     let [rss, start] = NAMES;
