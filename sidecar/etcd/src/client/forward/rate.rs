@@ -3,6 +3,7 @@
 //!
 //! Only the member knows the limit and the cost of each request, so the forwarder simply resends a refused request.
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use tokio::sync::Semaphore;
@@ -20,8 +21,8 @@ const REPEATED_MAX: usize = 8;
 /// than a miner's default limit of 50 requests per second.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Maximum pause between retries, up to which the pause doubles. A large request can use up the caller's rate for many
-/// seconds, and the member reads each retry in full.
+/// Maximum pause between retries, up to which the pause doubles while the member admits no request. A large request can
+/// use up the caller's rate for many seconds, and the member reads each retry in full.
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 
 /// Pause before an urgent request is retried: the interval between two requests at a miner's default rate.
@@ -36,11 +37,15 @@ pub(super) enum Priority {
 }
 
 /// A first-in, first-out queue of the requests that a member has refused because of the caller's rate limit.
-pub(super) struct RateQueue(Semaphore);
+pub(super) struct RateQueue {
+    places: Semaphore,
+    /// Number of normal requests that have succeeded.
+    admitted: AtomicU64,
+}
 
 impl Default for RateQueue {
     fn default() -> Self {
-        Self(Semaphore::new(REPEATED_MAX))
+        Self { places: Semaphore::new(REPEATED_MAX), admitted: AtomicU64::new(0) }
     }
 }
 
@@ -61,16 +66,24 @@ impl RateQueue {
         loop {
             let refusal = match send().await {
                 Err(error) if is_above_rate(&error) && Instant::now() < deadline => error,
-                result => return result,
+                result => {
+                    if result.is_ok() && priority != Priority::Urgent {
+                        self.admitted.fetch_add(1, Ordering::Relaxed);
+                    }
+                    return result;
+                }
             };
             let turn = async {
                 match (priority, &place) {
                     (Priority::Urgent, _) => sleep(URGENT_PAUSE).await,
                     (Priority::Normal(_), Some(_)) => {
+                        let admitted = self.admitted.load(Ordering::Relaxed);
                         sleep(pause).await;
-                        pause = PAUSE_MAX.min(pause * 2);
+                        // A request that backed off while others are admitted would be overtaken until it fails.
+                        let is_in_debt = self.admitted.load(Ordering::Relaxed) == admitted;
+                        pause = if is_in_debt { PAUSE_MAX.min(pause * 2) } else { PAUSE };
                     }
-                    (Priority::Normal(_), None) => place = self.0.acquire().await.ok(),
+                    (Priority::Normal(_), None) => place = self.places.acquire().await.ok(),
                 }
             };
             if timeout_at(deadline, turn).await.is_err() {
