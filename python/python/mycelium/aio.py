@@ -34,7 +34,7 @@ _Result = TypeVar("_Result")
 # Calls wait for the network most of the time, so many of them can run at once.
 _THREADS = 64
 
-# How long a task may read a backlog of changes before other tasks get a turn. A turn costs as much as ten changes.
+# How long a task may read a backlog of changes before other tasks get a turn.
 _TURN_SECONDS = 0.001
 
 _executor: DaemonPool
