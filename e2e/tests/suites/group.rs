@@ -36,6 +36,9 @@ fn highest_ranked_live_validator_replaces_a_deleted_leader() -> Result<()> {
     let successor = BY_RANK.iter().find(|(name, _)| *name != leader).context("there are three")?;
     let before = group_of(&world, leader)?;
 
+    let pod_id = || Ok::<_, anyhow::Error>(world.get("pod", &format!("validator-{leader}"))?["metadata"]["uid"].take());
+    let old_pod = pod_id()?;
+
     // The leader is gone until its pod has restarted, and another validator must lead in the meantime.
     world.run(&["--namespace", NAMESPACE, "delete", "pod", &format!("validator-{leader}"), "--wait=false"])?;
     let deleted = Instant::now();
@@ -53,6 +56,8 @@ fn highest_ranked_live_validator_replaces_a_deleted_leader() -> Result<()> {
     println!("the leader's pod was deleted: another validator led after {:?}", deleted.elapsed());
 
     let after = wait_until(PATIENCE, "the old leader to catch up", || {
+        // The old sidecar hands over first, and answers as a follower until it exits.
+        ensure!(pod_id()? != old_pod, "the old pod is still terminating");
         let group = group_of(&world, leader)?;
         let leading = group_of(&world, successor.0)?;
         ensure!(group["term"] == leading["term"], "term {} against {}", group["term"], leading["term"]);
