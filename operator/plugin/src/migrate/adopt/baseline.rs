@@ -9,7 +9,7 @@ use sidecar_util::Neuron;
 
 use super::chain::{Chain, MechanismWeights, SubnetWeights};
 use super::deadline::Deadline;
-use crate::cluster::kubectl::Kubectl;
+use crate::cluster::kubectl::{Kubectl, NETWORKS};
 use crate::cluster::workload::Workload;
 use crate::view::plot::{Shares, median};
 
@@ -69,7 +69,7 @@ impl Subject {
 
     /// Reads the hotkey's current state from the chain.
     pub(super) fn read(&self, kubectl: &Kubectl) -> Result<HotkeyState> {
-        let network = kubectl.find(&format!("network/{}", self.network))?;
+        let network = kubectl.find(&format!("{NETWORKS}/{}", self.network))?;
         Ok(self.hotkey_state(&Chain::of(kubectl, network.as_ref())?.weights(self.netuid)?))
     }
 

@@ -22,7 +22,7 @@ use super::chain::Chain;
 use super::hotkey::{self, Hotkey};
 use super::record::{self, Migration, Stage};
 use super::{Args, Check, data};
-use crate::cluster::kubectl::{Kubectl, List};
+use crate::cluster::kubectl::{Kubectl, List, NETWORKS};
 use crate::cluster::operator;
 use crate::cluster::workload::Workload;
 use crate::migrate::import::{Imported, Running, is_own_node, is_testnet, normalised};
@@ -223,7 +223,7 @@ fn secret_from_file(kubectl: &Kubectl, name: &str, file: &str) -> Result<Value> 
 }
 
 fn find_network(kubectl: &Kubectl, name: &str) -> Result<Option<Network>> {
-    if name.is_empty() { Ok(None) } else { kubectl.find(&format!("network/{name}")) }
+    if name.is_empty() { Ok(None) } else { kubectl.find(&format!("{NETWORKS}/{name}")) }
 }
 
 /// Runs the import twice: first to find the hotkey, and then with the netuid and role that the chain shows for it.
