@@ -15,6 +15,8 @@ use crate::output;
 /// When another process uses the same hotkey on the same subnet, the sidecar pauses whatever they compete for, and
 /// warns for a day. This command ends both at once. Stop that process first, or its next signature will pause the
 /// sidecar again.
+///
+/// The command needs permission to exec in pods.
 #[derive(clap::Args)]
 #[command(after_help = "Examples:
   kubectl mycelium acknowledge val-1")]

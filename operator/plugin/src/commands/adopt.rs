@@ -34,6 +34,9 @@ const EXAMPLES: &str = "Examples:
 /// If the pod keeps crashing or misses the --revert-after deadline, the migration is reverted automatically. The
 /// command also fails if the pod's first weights match neither the old validator's weights nor the consensus. To resume
 /// an interrupted migration, run the same command again.
+///
+/// The command needs `mycelium-sidecar`, the same permissions as `copy`, and permission to create Secrets and a Network
+/// and to port-forward to the gateway.
 #[derive(clap::Args)]
 #[group(skip)]
 #[command(

@@ -15,6 +15,8 @@ use crate::output;
 /// With spec.updates.requireApproval, each new release waits for your approval. This command approves the pending
 /// release by setting spec.updates.approvedDigest. The update is installed once its delay has passed, its download has
 /// finished and the update window is open.
+///
+/// The command needs permission to patch the resource.
 #[derive(clap::Args)]
 #[command(mut_arg("timeout", |arg| arg.default_value(UPDATE_TIMEOUT)), after_help = "Examples:
   kubectl mycelium approve val-1 --dry-run

@@ -25,6 +25,9 @@ use crate::volume::transfer::{Data, Download};
 ///
 /// `backup state` and `backup store` write a single file with mode 0600. The file only appears under its final name
 /// once it is complete. If `backup state` cannot copy all data, it fails and leaves an existing file unchanged.
+///
+/// The command needs permission to exec in pods. For files, it also needs permission to create, list and delete pods,
+/// get PVCs, and get, create and patch ConfigMaps. Run `backup all` as a cluster administrator.
 #[derive(clap::Args)]
 #[command(override_usage = "kubectl mycelium backup all [OPTIONS] <DIRECTORY>
        kubectl mycelium backup state|store [OPTIONS] <NAME> <FILE>")]

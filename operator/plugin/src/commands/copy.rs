@@ -19,6 +19,9 @@ use crate::output::{self, shell};
 ///
 /// Wallets, files that contain keys, and virtual environments are skipped and listed in the output. From a git clone,
 /// only untracked and modified files are copied.
+///
+/// The command needs permission to create, list, delete and exec in pods, patch the resource, get PVCs and Secrets, and
+/// get, create and patch ConfigMaps. The check of free space needs permission to get nodes/proxy.
 #[derive(clap::Args)]
 #[command(after_help = "Examples:
   kubectl mycelium copy val-1 ./data /app/data

@@ -24,6 +24,8 @@ use sidecar_util::random;
 ///
 /// The dashboard is served on 127.0.0.1 until you press Ctrl-C. It reads the cluster with your credentials, and is only
 /// accessible from a browser that has opened the printed URL.
+///
+/// The command needs the same permissions as `why` and, for CPU and memory, permission to get nodes/proxy.
 #[derive(clap::Args)]
 #[command(after_help = "Examples:
   # Show validators and miners in all namespaces

@@ -26,6 +26,9 @@ const VALUE_BYTES_MAX: usize = 120 << 10;
 ///
 /// Without changes, lists the template's variables without their values, any of which may be secret.
 /// `shell NAME -- printenv KEY` prints one.
+///
+/// The command needs permission to get Secrets and ConfigMaps. A change also needs permission to patch the resource,
+/// create, list and delete Secrets, and list pods and ConfigMaps.
 #[derive(clap::Args)]
 #[command(after_help = "Examples:
   kubectl mycelium env val-1

@@ -22,6 +22,9 @@ use crate::view::files::saved_sets;
 ///
 /// Each recent revision is listed with its cause, its result and, if the pod failed, its last log lines. An asterisk
 /// marks the running revision. The crashes of the last 30 days follow.
+///
+/// The command needs permission to get pods and, for the last log lines, Secrets. --files also needs permission to
+/// create, delete and exec in pods.
 #[derive(clap::Args)]
 #[command(after_help = "Examples:\n  kubectl mycelium history val-1\n  kubectl mycelium history miner/gpu-3 -o json")]
 pub(crate) struct Args {

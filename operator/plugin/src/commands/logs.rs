@@ -37,6 +37,9 @@ const BUFFER_BYTES: usize = 64 << 10;
 /// new pod, restart and gap. Lines from earlier pods come from the sidecar's archive, which needs permission to exec.
 ///
 /// Without NAME, prints the latest lines of every running validator and miner in the namespace.
+///
+/// The command needs permission to get pods and pods/log, and with --failed, Secrets. The archive of a stopped pod also
+/// needs permission to create and delete pods, get the Network, and list PVCs and Deployments.
 #[derive(clap::Args)]
 #[command(after_help = "Examples:
   # Search the last week

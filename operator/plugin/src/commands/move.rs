@@ -19,6 +19,9 @@ use crate::cluster::wait::Wait;
 /// behind.
 ///
 /// To migrate a validator or miner from pm2 or Docker Compose, use `adopt` instead.
+///
+/// The command needs permission to patch the resource. Without standbys, it also needs permission to patch pods, list
+/// Nodes, and get PersistentVolumes and PVCs, and the new Kubernetes node stays the preferred one.
 #[derive(clap::Args)]
 #[command(after_help = "Examples:
   # Switch over to the first eligible standby or Kubernetes node

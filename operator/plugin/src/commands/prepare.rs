@@ -13,6 +13,8 @@ use crate::migrate::prepare::{load_check, prepare};
 /// Run this after `import`, while the old process is still running, to shorten the downtime. The command
 /// does not start the validator or miner, use the hotkey or open any port. It fails if the libraries that the subnet's
 /// code imports cannot be loaded.
+///
+/// The command needs the same permissions as `copy`.
 #[derive(clap::Args)]
 #[command(after_help = "Examples:
   kubectl mycelium prepare val-1 --timeout=2h")]

@@ -13,6 +13,8 @@ use crate::view::files;
 /// Restart a validator or miner as soon as it is safe.
 ///
 /// The operator replaces the pod. The validators of one Network take turns, and so do its miners.
+///
+/// The command needs permission to patch pods or, with --now, to delete them.
 #[derive(clap::Args)]
 #[command(after_help = "Examples:
   kubectl mycelium restart val-1

@@ -27,6 +27,8 @@ use crate::volume::transfer::Data;
 /// interruption, the validator or miner stays stopped until you repeat the command.
 ///
 /// `restore store` restores a snapshot while all validators keep running.
+///
+/// The command needs the same permissions as `backup`. Run `restore all` as a cluster administrator.
 #[derive(clap::Args)]
 #[command(override_usage = "kubectl mycelium restore all [OPTIONS] <DIRECTORY> [NAME]...
        kubectl mycelium restore state|store [OPTIONS] <NAME> <FILE>

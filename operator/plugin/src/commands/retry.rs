@@ -12,6 +12,8 @@ use crate::cluster::wait::{UPDATE_TIMEOUT, Wait};
 ///
 /// The change can be a spec edit, an image tag that points to a new image, or an auto-update. The new pod goes on trial
 /// again, and is rolled back if it fails. An auto-update still waits for its delay, its download and the update window.
+///
+/// The command needs permission to patch pods.
 #[derive(clap::Args)]
 #[command(mut_arg("timeout", |arg| arg.default_value(UPDATE_TIMEOUT)), after_help = "Examples:
   kubectl mycelium retry val-1")]

@@ -29,6 +29,9 @@ exec "$@""#;
 ///
 /// If the validator or miner is stopped, the shell runs in a temporary pod with the same image and files, but without
 /// the hotkey, the sidecar and the other containers. The validator or miner cannot start until the shell exits.
+///
+/// The command needs permission to exec in pods and, for a stopped one, to create, list and delete pods, and to get,
+/// create and patch ConfigMaps.
 #[derive(clap::Args)]
 #[command(after_help = "Examples:
   # Look around in a running validator

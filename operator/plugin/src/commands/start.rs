@@ -22,6 +22,9 @@ use crate::output;
 /// --force.
 ///
 /// Before the first start after `import`, stop the old process and transfer its data with `copy`.
+///
+/// The command needs permission to patch the resource and get ConfigMaps. Ending a hold also needs permission to create
+/// and patch ConfigMaps, and to list and delete pods.
 #[derive(clap::Args)]
 #[command(after_help = "Examples:
   kubectl mycelium start val-1

@@ -18,6 +18,8 @@ use crate::output;
 /// does not raise alerts. The command sets spec.suspend, so leave that field out of git if you use Argo CD or Flux.
 ///
 /// Only `start` undoes this command, even if a backup, a restore or `adopt` is running.
+///
+/// The command needs permission to patch the resource.
 #[derive(clap::Args)]
 #[command(after_help = "Examples:
   kubectl mycelium stop val-1 val-2

@@ -25,6 +25,8 @@ const MEASURING_MAX: Duration = Duration::from_secs(10);
 ///
 /// The largest user of memory is listed first. CPU and MEMORY cover the whole pod, including its sidecar, and 100% is
 /// one core. DATA is the disk space of the files on its volumes, measured with the image's own `du`.
+///
+/// The command needs permission to list pods, get nodes/proxy and, for DATA, exec in pods. The image must contain `sh`.
 #[derive(clap::Args)]
 #[command(after_help = "Examples:
   kubectl mycelium top -A

@@ -22,6 +22,8 @@ use crate::view::files;
 /// passed its trial, the old code continues with the current files.
 ///
 /// The command does not modify the spec. Use `retry` to apply the change again.
+///
+/// The command needs permission to patch pods.
 #[derive(clap::Args)]
 #[command(after_help = "Examples:
   # Roll back the last change

@@ -17,6 +17,8 @@ use crate::cluster::workload::Workload;
 /// the delay and the update window, and installs the release even if it was rolled back before.
 ///
 /// spec.updates.requireApproval still applies. The new pod goes on trial, and is rolled back if it fails.
+///
+/// The command needs permission to patch pods.
 #[derive(clap::Args)]
 #[command(mut_arg("timeout", |arg| arg.default_value(UPDATE_TIMEOUT)), after_help = "Examples:
   kubectl mycelium update val-1

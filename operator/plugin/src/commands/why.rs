@@ -41,6 +41,8 @@ const EVIDENCE_MAX: Duration = Duration::from_secs(7);
 /// Explain why a validator or miner is not earning, and how to fix it.
 ///
 /// Exits with code 2 if the validator or miner is failing.
+///
+/// For all details, it needs permission to get pods, pods/log and pods/proxy, list pods and events, and exec in pods.
 #[derive(clap::Args)]
 #[command(after_help = "Examples:
   # Diagnose a validator
