@@ -74,7 +74,7 @@ pub enum KeyError {
     TooLarge,
     #[error(
         "the file is encrypted: set a file with its password (--hotkey-password-file), or create the hotkey file \
-         without a password (`btcli wallet regen-hotkey --no-use-password`) and let the Secret protect it"
+         without a password (`btcli wallet regen-hotkey`) and let the Secret protect it"
     )]
     Encrypted,
     #[error(

@@ -61,7 +61,7 @@ pub(super) fn command(kubectl: &Kubectl, workload: &Workload, evidence: &Evidenc
     match (cause(workload, problem), workload.pod()) {
         _ if problem.is_shared_loss() => format!("btcli query metagraph --netuid {netuid} # you have nothing to fix"),
         (reason::NOT_REGISTERED, _) => {
-            format!("btcli subnet register --netuid {netuid} --wallet-name WALLET --hotkey HOTKEY")
+            format!("btcli subnet register --netuid {netuid} --wallet WALLET --hotkey HOTKEY")
         }
         (
             reason::BELOW_MINIMUM_STAKE
@@ -72,10 +72,10 @@ pub(super) fn command(kubectl: &Kubectl, workload: &Workload, evidence: &Evidenc
             _,
         ) => {
             let hotkey = workload.status.hotkey.as_deref().unwrap_or("HOTKEY");
-            shell(["btcli", "stake", "add", "--netuid", &netuid, "--wallet-name", "WALLET", "--hotkey", hotkey])
+            shell(["btcli", "stake", "add", "--netuid", &netuid, "--wallet", "WALLET", "--hotkey", hotkey])
         }
         (problems::FEE_UNPAID, _) => {
-            format!("btcli wallet transfer --wallet-name WALLET --dest {}", evidence.payer().unwrap_or("ACCOUNT"))
+            format!("btcli wallet transfer --wallet WALLET --dest {}", evidence.payer().unwrap_or("ACCOUNT"))
         }
         (problems::FOREIGN_SIGNER | reason::FOREIGN_SIGNER_SEEN | reason::PREVIOUS_POD_ACTIVE, _) => {
             with_flags(&["mycelium", "acknowledge", &name])
