@@ -1,4 +1,4 @@
-# The targets that only the workflows in .github need. docs/contributing/release.md describes a release.
+# The targets that only the workflows in .github need. RELEASING.md describes a release.
 
 ACTIONLINT := $(TOOLS)/actionlint/1.7.12/bin/actionlint
 export CRANE := $(TOOLS)/crane/0.21.6/bin/crane

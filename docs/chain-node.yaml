@@ -1,4 +1,4 @@
-# A lite node of the main network. chain-node.md describes it.
+# A lite node of the main network. gateway.md describes it.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata: { name: subtensor, namespace: mycelium-system }

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # `make up CLUSTER=kind` and `make down`: runs the quickstart in a kind cluster. Docker compiles everything, so this needs
-# neither Rust nor root. docs/contributing/local-cluster.md describes the variables.
+# neither Rust nor root. e2e/README.md describes the variables.
 #
 # The script must also run on macOS, with bash 3.2 and the BSD versions of sed and grep.
 #

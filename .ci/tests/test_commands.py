@@ -39,7 +39,7 @@ def test_no_page_or_message_installs_a_bare_name():
     names = files(":!.ci/tests/test_commands.py")
     texts = {name: (ROOT / name).read_text(errors="replace") for name in names if (ROOT / name).is_file()}
     commands = [(name, command) for name, text in texts.items() for command in install_commands(text)]
-    assert "docs/reference/programs.md" in dict(commands)
+    assert "docs/reference/install.md" in dict(commands)
     assert [(name, command) for name, command in commands if not is_safe(command)] == []
 
 

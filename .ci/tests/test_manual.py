@@ -60,7 +60,8 @@ def test_each_page_is_in_the_summary():
 
 
 def test_readme_shows_only_output_that_the_guides_test():
-    guides = [(ROOT / "docs" / name).read_text() for name in ["demo.md", "troubleshooting.md"]]
+    guides = [(ROOT / "docs" / name).read_text() for name in ["tour.md", "troubleshooting.md"]]
+    guides.append(f"```console\n$ make demo\n{(ROOT / 'e2e/subnet/tests/demo-output.txt').read_text()}```")
     blocks = re.findall(r"```console\n.*?```", (ROOT / "README.md").read_text(), re.DOTALL)
     assert blocks
     for block in blocks:
@@ -69,24 +70,12 @@ def test_readme_shows_only_output_that_the_guides_test():
         assert any(re.search(pattern, guide) for guide in guides), block
 
 
-def test_pages_that_messages_cite_exist():
-    # Installed releases print these names, whatever the code says today.
-    released = """chain-node child-hotkey gateway hotkey install k3s monitoring network-policy plugin
-        reference/install reference/store store store-access store-compatibility"""
-    search = [
-        "git",
-        "grep",
-        "-ohE",
-        r"docs/[A-Za-z0-9/-]+\.md",
-        "--",
-        "charts",
-        "crds",
-        "operator",
-        "python",
-        "sidecar",
-    ]
-    cited = subprocess.check_output(search, cwd=ROOT, text=True).split()
-    cited += [f"docs/{name}.md" for name in released.split()]
+def test_pages_that_messages_alerts_and_comments_cite_exist():
+    # Samples of stored data keep their text, and the tests of the book make up pages.
+    places = [":!*.md", ":!*.lock", ":!e2e/compatibility/*/*", ":!.ci/tests"]
+    search = ["git", "grep", "-ohP", r"(?<!\w/)\bdocs/[A-Za-z0-9/-]+\.md", "--", *places]
+    cited = set(subprocess.check_output(search, cwd=ROOT, text=True).split())
+    assert {"docs/runbooks/MyceliumWeightsOld.md", "docs/gateway.md"} <= cited
     assert [page for page in cited if not (ROOT / page).exists()] == []
 
 

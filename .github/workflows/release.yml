@@ -1,4 +1,4 @@
-# A tag publishes a release. A run by hand only tests and builds. docs/contributing/release.md describes both.
+# A tag publishes a release. A run by hand only tests and builds. RELEASING.md describes both.
 # The release only depends on the jobs `quick` and `install`. The other builds add their files if they succeed.
 # No job that builds something for users restores a cache.
 name: Release

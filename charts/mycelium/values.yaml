@@ -79,7 +79,7 @@ gateway:
   # Pod tolerations, with the same default behaviour as `operator.tolerations`.
   tolerations: []
 
-# Stricter NetworkPolicies, which allow the traffic Mycelium's pods need and deny all other ingress. See docs/network-policy.md.
+# Stricter NetworkPolicies, which allow the traffic Mycelium's pods need and deny all other ingress. See docs/reference/security.md.
 networkPolicy:
   enabled: false
   # Every namespace that contains validators or miners. The namespaces must already exist. Default: `operator.namespaces`.

@@ -24,7 +24,7 @@ from typing import Any
 
 ROOT = Path(__file__).resolve().parents[2]
 BENCHMARKS = ROOT / "docs/benchmarks.md"
-PAGES = [BENCHMARKS, ROOT / "docs/contributing/benchmarks.md", ROOT / "README.md"]
+PAGES = [BENCHMARKS, ROOT / "e2e/benches/README.md", ROOT / "README.md"]
 ROW = re.compile(r"^(?P<label>\|[^|\n]*<!-- (?!threshold )(?P<names>[\w ]+) --> )\|(?P<cells>.*)$", re.MULTILINE)
 THRESHOLD_ROW = re.compile(r"^(?P<label>\| `(?P<name>\w+)` <!-- threshold --> )\|.*$", re.MULTILINE)
 RUN = re.compile(r"(?<=<!-- run -->\n).*")
@@ -138,7 +138,7 @@ def check(report: Path, prefixes: list[str]) -> None:
     measured = read(report)
     for prefix in prefixes:
         if not any(name.startswith(prefix) for name in measured):
-            page = "docs/contributing/benchmarks.md"
+            page = "e2e/benches/README.md"
             sys.exit(f"error: ONLY has `{prefix}`, which starts no measurement's name: see {page}")
 
 

@@ -14,7 +14,7 @@ Item = Any
 
 OWN = ["weights", "scores", "metagraph", "subnets", "connection", "wallet", "keypair", "stake", "commitments"]
 OWN += ["", "auth", "aio", "sidecar", "models", "store", "locks", "work", "downloads", "errors"]
-FIBER = ["chain.interface", "chain.weights", "chain.metagraph", "chain.fetch_nodes", "chain.post_ip_to_chain"]
+FIBER = ["chain", "chain.interface", "chain.weights", "chain.metagraph", "chain.fetch_nodes", "chain.post_ip_to_chain"]
 FIBER += ["chain.signatures", "chain.chain_utils", "chain.models", "validator.client", "validator.handshake"]
 FIBER += ["encrypted", "encrypted.validator.client", "encrypted.validator.handshake"]
 FIBER += ["encrypted.miner.server", "encrypted.miner.dependencies", "encrypted.miner.security.encryption"]
@@ -103,7 +103,10 @@ def page() -> Iterator[str]:
     yield "For new code, use the modules listed before [Fiber's interface](#fibers-interface)."
     for name in OWN:
         yield from module_entry(package[name] if name else package, shown)
+    yield "## Test fixtures"
+    yield "The package `mycelium_devchain` also has the [`devchain` fixture](../../e2e/devchain/README.md), for a chain."
+    yield from module_entry(sources.devchain_package()["subnet"], shown)
     yield "## Fiber's interface"
-    yield "These modules provide compatibility with code written for Fiber. See the [Fiber guide](../from-fiber.md)."
+    yield "These modules provide compatibility with code written for Fiber. See the [guide](../from-fiber-or-sdk.md)."
     for name in FIBER:
         yield from module_entry(package[name], shown)

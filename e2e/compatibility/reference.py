@@ -124,7 +124,7 @@ def values() -> Iterator[str]:
     rows = []
     for path, field in fields(json.loads((ROOT / "charts/mycelium/values.schema.json").read_text())).items():
         default, comment = known.get(path, ("", ""))
-        description = re.sub(r"docs/([\w-]+\.md)", r"[\1](../\1)", comment or field.get("description", ""))
+        description = re.sub(r"docs/([\w/-]+\.md)", r"[\1](../\1)", comment or field.get("description", ""))
         if "properties" in field and description:
             rows.append([f"**`{path}`**", "", "", description])
         elif "properties" not in field and (default or description):

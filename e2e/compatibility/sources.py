@@ -67,6 +67,12 @@ def python_package() -> griffe.Object | griffe.Alias:
     )
 
 
+def devchain_package() -> griffe.Object | griffe.Alias:
+    """Reads the package `mycelium_devchain` without importing it."""
+    paths = [ROOT / "e2e/devchain/python"]
+    return griffe.load("mycelium_devchain", search_paths=paths, allow_inspection=False, try_relative_path=False)
+
+
 def output(*words: str) -> str:
     """Returns all that a program prints. It gets no variables, because `--help` shows their values."""
     done = subprocess.run(words, env={}, capture_output=True, text=True, check=False, timeout=60)

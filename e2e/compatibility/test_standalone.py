@@ -1,4 +1,4 @@
-"""The network file in `docs/reference/standalone.md` forms a group, and the repairs that the manual describes work."""
+"""The network file in `docs/without-kubernetes.md` forms a group, and the repairs that the manual describes work."""
 
 import contextlib
 import json
@@ -16,7 +16,7 @@ HOTKEYS = [neuron["hotkey"] for neuron in json.loads(GENESIS.read_text())["subne
 
 
 def network_of_the_page(url: str, addresses: list[str]) -> Json:
-    text = (ROOT / "docs/reference/standalone.md").read_text().partition("```json")[2].partition("```")[0]
+    text = (ROOT / "docs/without-kubernetes.md").read_text().partition("```json")[2].partition("```")[0]
     for name, hotkey, address in zip("abc", HOTKEYS, addresses, strict=False):
         text = text.replace(f"HOTKEY_{name.upper()}", hotkey).replace(f"{name}.example:9101", address)
     network: Json = json.loads(text)

@@ -1,4 +1,4 @@
-"""Runs the clients that `docs/store-compatibility.md` lists: on etcd, a standalone store, a validator and a miner.
+"""Runs the clients that `docs/reference/store.md` lists: on etcd, a standalone store, a validator and a miner.
 
 Each client is a program that takes a URL and a prefix that it may write.
 """

@@ -1,4 +1,4 @@
-"""Runs the columns of the tables in `docs/from-*.md`. Each cell contains statements, and the columns do the same.
+"""Runs the columns of the tables in `docs/from-fiber-or-sdk.md`. Each cell contains statements, and the columns do the same.
 
 `guides.py bittensor-11` runs the column of the SDK. `.ci/test` calls it in the environment of that SDK. pytest
 runs the column of Mycelium.
@@ -17,7 +17,7 @@ from snippets import DEVCHAIN, OTHER, blocks, statements
 ALICE_SEED = "0xe5be9a5092b81bca64be81d212e7f2f9eba183bb7a90954f7b76361f6edb5c0a"
 
 
-def run(guide: str, column: int, package: str = "") -> dict[int, dict[int, int]]:
+def run(guide: str, column: str, package: str = "") -> dict[int, dict[int, int]]:
     """Run a column on a new chain, and return the weights. `package` replaces the name `fiber`."""
     names: dict[str, object] = {}
     with Devchain(hyperparameters={"tempo": 10}) as chain:

@@ -10,14 +10,14 @@ from pathlib import Path
 ROOT = Path(__file__).parents[2]
 DOCS = ROOT / "docs"
 
-# The page and the section with the table for each other library.
+PORTING = "from-fiber-or-sdk.md"
+# The section with the table for each other library, and that library's column.
 TABLES = {
-    "fiber": ("from-fiber.md", "Native calls"),
-    "bittensor-10": ("from-bittensor.md", "bittensor 10"),
-    "bittensor-11": ("from-bittensor.md", "bittensor 11"),
+    "fiber": ("From Fiber", 2),
+    "bittensor-10": ("From the Bittensor SDK", 2),
+    "bittensor-11": ("From the Bittensor SDK", 3),
 }
-# Columns of these tables.
-OTHER, MYCELIUM = 2, 3
+OTHER, MYCELIUM = "other", "mycelium"
 
 
 def blocks(text: str) -> list[str]:
@@ -30,10 +30,12 @@ def section(page: str, heading: str) -> str:
     return (DOCS / page).read_text().partition(f"\n## {heading}\n")[2].partition("\n## ")[0]
 
 
-def statements(library: str, column: int) -> list[str]:
-    """Return the statements in a column of the table for a library."""
-    rows = [line.split("|") for line in section(*TABLES[library]).splitlines() if line.count("|") == 4]
-    return [code for row in rows for code in re.findall("`(.+?)`", row[column])]
+def statements(library: str, side: str) -> list[str]:
+    """Return the statements of a library in its table, or those of Mycelium beside them."""
+    heading, column = TABLES[library]
+    table = section(PORTING, heading).partition("\n| Task |")[2].partition("\n\n")[0]
+    rows = [line.split("|") for line in table.splitlines()[2:]]
+    return [code for row in rows for code in re.findall("`(.+?)`", row[column if side == OTHER else -2])]
 
 
 README = (ROOT / "README.md").read_text()

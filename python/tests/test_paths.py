@@ -70,7 +70,7 @@ def test_pickle_with_an_old_path_loads(old: str, value: object) -> None:
 
 def test_guides_and_examples_use_no_path_of_fiber() -> None:
     pages = [ROOT / "README.md", ROOT / "python/README.md", *(ROOT / "python/examples").glob("*.py")]
-    pages += [page for page in DOCS.glob("*.md") if page.name != "from-fiber.md"]
+    pages += [page for page in DOCS.glob("*.md") if page.name != "from-fiber-or-sdk.md"]
     assert {page: found for page in pages if (found := FIBER_PATH.findall(page.read_text()))} == {}
 
 

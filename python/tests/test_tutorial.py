@@ -1,4 +1,4 @@
-"""Follows the tutorial "Write a subnet" and the example of the fixture's reference, in a directory of their own."""
+"""Follows the tutorial "Write a subnet" in a directory of its own."""
 
 import os
 import re
@@ -34,7 +34,6 @@ def write_project(directory: Path) -> None:
     bash(SHELL_BLOCKS[1], directory, dict(os.environ))
     for name, code in FILES.items():
         (directory / name).write_text(code)
-    (directory / "test_reference.py").write_text(blocks((DOCS / "reference/subnet-fixture.md").read_text())[0])
 
 
 def test_excerpts_are_part_of_the_project(tmp_path: Path) -> None:
@@ -44,7 +43,7 @@ def test_excerpts_are_part_of_the_project(tmp_path: Path) -> None:
         assert " ".join(block.split()) in code
 
 
-@pytest.mark.parametrize("file", ["test_subnet.py", pytest.param("test_reference.py", marks=pytest.mark.slow)])
+@pytest.mark.parametrize("file", ["test_subnet.py", pytest.param("test_failures.py", marks=pytest.mark.slow)])
 def test_documented_test_passes(tmp_path: Path, file: str) -> None:
     write_project(tmp_path)
     # The sources have no entry point for the plugin.

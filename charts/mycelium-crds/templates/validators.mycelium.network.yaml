@@ -4844,7 +4844,7 @@ spec:
               watchdog:
                 description: |-
                   Configures when the operator rolls back or restarts a validator that is not setting weights. Default: a change
-                  is rolled back when the last weights are about to expire, and automatic restarts are disabled.
+                  is rolled back when the last weights are about to expire, and a hung validator is restarted at that time.
                 nullable: true
                 properties:
                   copyFiles:

@@ -262,8 +262,8 @@ pub mod reason {
     /// The resource is being deleted.
     pub const DELETING: &str = "Deleting";
 
-    /// An update is waiting for its configured delay, the image download, the update window or the validator's next
-    /// weights.
+    /// An update is waiting for its configured delay, the image download, the update window, or the first pod to
+    /// work.
     pub const UPDATE_PENDING: &str = "UpdatePending";
     /// An update is waiting for approval through `updates.approvedDigest`.
     pub const AWAITING_APPROVAL: &str = "AwaitingApproval";

@@ -112,7 +112,7 @@ pub struct ValidatorSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub state: Option<StateSpec>,
     /// Configures when the operator rolls back or restarts a validator that is not setting weights. Default: a change
-    /// is rolled back when the last weights are about to expire, and automatic restarts are disabled.
+    /// is rolled back when the last weights are about to expire, and a hung validator is restarted at that time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub watchdog: Option<WatchdogSpec>,
     /// Enables auto-update of a container image, or of the git commit if `source` is set. An update that fails is

@@ -67,8 +67,8 @@ def test_demo_shows_the_wallet_and_revealed_weights(directory):
         assert text.index(f"{subnet}: encrypted weights") < revealed
     assert not list(demo.directory.iterdir())
 
-    shown = (ROOT / "docs/demo.md").read_text().partition("$ make demo\n")[2].partition("```")[0]
-    # The page shows only the first line of a wrapped result.
+    shown = (ROOT / "e2e/subnet/tests/demo-output.txt").read_text()
+    # The file has only the first line of a wrapped result.
     text = re.sub(r"\n {10}", " ", text)
     # The two subnets can report in either order.
     expected, found = (sorted(re.sub(r"\b\d+", "#", lines).splitlines()) for lines in (shown, text))

@@ -72,7 +72,7 @@ fn exported(program: &str) -> Result<BTreeSet<String>> {
 fn alerts_dashboards_and_documents_use_metrics_that_exist() -> Result<()> {
     let exported: BTreeSet<String> = exported("operator")?.into_iter().chain(exported("sidecar")?).collect();
     let mut files: Vec<String> =
-        ["docs/reference/metrics.md", "charts/mycelium/monitoring/alerts.yaml"].map(Into::into).into();
+        ["docs/monitoring.md", "charts/mycelium/monitoring/alerts.yaml"].map(Into::into).into();
     for folder in ["docs/runbooks", "charts/mycelium/monitoring/dashboards"] {
         for file in fs::read_dir(root().join(folder))? {
             files.push(format!("{folder}/{}", file?.file_name().display()));

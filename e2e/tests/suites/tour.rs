@@ -20,7 +20,7 @@ const DEADLINE: Duration = Duration::from_mins(2);
 const SHELL_TIMEOUT_S: &str = "900";
 
 /// Commands with one of these words change the cluster, so they run only once.
-const CHANGES: [&str; 4] = ["apply", "delete", "patch", "tx"];
+const CHANGES: [&str; 5] = ["apply", "delete", "release", "tx", "backup"];
 
 #[test]
 #[ignore = "needs a cluster"]
@@ -118,7 +118,7 @@ fn page_consists_of_commands_with_their_output() -> Result<()> {
     let examples = examples(PAGE)?;
     let functions: Vec<&str> =
         examples.iter().filter_map(|example| Some(example.command.split_once("() {")?.0)).collect();
-    ensure!(functions == ["chain", "sidecar"], "{functions:?}");
+    ensure!(functions == ["release", "chain"], "{functions:?}");
     let manifest = examples.iter().find(|example| example.command.contains("<<'YAML'")).context("no manifest")?;
     ensure!(manifest.command.ends_with("\nYAML") && manifest.output.is_empty(), "{}", manifest.command);
     Ok(())

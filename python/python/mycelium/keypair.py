@@ -79,7 +79,7 @@ class Keypair(metaclass=_AcceptsForeign):
     """An sr25519 or ed25519 key of an account. Without a private key, it only verifies signatures.
 
     ECDSA keys are those of Ethereum. They sign messages for contracts, and no calls of the chain. `repr`, `str` and
-    errors never contain a secret.
+    errors never contain a secret. Non-English phrases, browser wallets' JSON files and encryption are not supported.
     """
 
     seed_hex: bytes | str | None
@@ -205,6 +205,7 @@ class Keypair(metaclass=_AcceptsForeign):
     ) -> "Keypair":
         """Create a keypair from `PHRASE//hard/soft`. `//Alice` is a development key that everybody knows.
 
+        Check that the phrase is not empty before you append a path, because a path alone gives such a public key.
         The path of an ECDSA key is one such as `PHRASE/m/44'/60'/0'/0/0`.
         """
         _check_language(language_code)

@@ -157,6 +157,10 @@ def set_weights(  # noqa: PLR0913
     `signed`, `sent`, `included` and `finalized`. In a pod, only the first and the last one are known. The logger
     `mycelium.weights` reports the steps too.
 
+    Submissions are recorded for 48 hours in `MYCELIUM_STATE_DIR`, which defaults to `~/.local/state/mycelium`, or to a
+    temporary directory if the home directory is not writable. Only processes with the same directory wait for each
+    other. For a chain with its own drand beacon, set `MYCELIUM_LOCAL_CHAIN=1`, as the pytest fixtures do.
+
     Raises `WeightsTooSoonError`, `NotRegisteredError`, `NoValidatorPermitError`, `InsufficientStakeError`,
     `WeightsVersionError` and `InvalidWeightsError` before anything is signed. After that, it raises `ExtrinsicError`,
     `OutcomeUnknownError` or `SignerError`. With commit-reveal, a hotkey without a permit can commit if the next epoch

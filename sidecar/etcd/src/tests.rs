@@ -408,7 +408,7 @@ async fn large_requests_and_unknown_calls_fail_with_a_reason() {
     for path in ["/etcdserverpb.Auth/UserAdd", "/v3lockpb.Lock/Steal"] {
         let unknown = client.call::<_, StatusResponse>(path, StatusRequest {}).await.unwrap_err();
         assert_eq!(unknown.code(), Code::Unimplemented);
-        assert!(unknown.message().contains("docs/store-compatibility.md"), "{unknown}");
+        assert!(unknown.message().contains("docs/reference/store.md"), "{unknown}");
     }
 }
 

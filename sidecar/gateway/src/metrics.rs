@@ -1,4 +1,4 @@
-//! Prometheus metrics. They are listed in `docs/reference/chain.md`.
+//! Prometheus metrics.
 
 mod clients;
 

@@ -1,6 +1,7 @@
 //! Remote signing: the hotkey stays on another machine, and the sidecar sends its signing requests there.
 //!
-//! `docs/hotkey.md` describes the protocol. As with SSH, each side knows the other's public TLS key. The server does
+//! `docs/reference/signing.md` describes the protocol.
+//! As with SSH, each side knows the other's public TLS key. The server does
 //! not trust its clients: it works out what it is being asked to sign, and applies the same policy as a sidecar.
 
 mod chain;

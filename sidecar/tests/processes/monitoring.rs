@@ -1,4 +1,4 @@
-//! Tests that metrics and status answer the questions of `docs/reference/metrics.md`.
+//! Tests that metrics and status answer the questions of `docs/monitoring.md`.
 
 use serde_json::json;
 use sidecar_util::http::SignerState;

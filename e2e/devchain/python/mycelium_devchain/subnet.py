@@ -1,4 +1,11 @@
-"""A whole subnet for tests: a chain, and validators and miners with real sidecars, all on loopback addresses."""
+"""A whole subnet for tests: a chain, and validators and miners with real sidecars, all on loopback addresses.
+
+The pytest fixture `subnet` gives each test a new `Subnet`, whose processes stop even if pytest is killed. To change its
+arguments, override or parametrize the fixture `subnet_options`. Outside pytest, use `with Subnet(...) as subnet:`.
+
+To start a sidecar yourself, pass it a development key such as `--hotkey-file //Alice`. The chain rejects the axon
+127.0.0.1, so publish 127.0.0.2, which Linux also routes to the local machine.
+"""
 
 import json
 import math
@@ -78,7 +85,11 @@ class Member:
         return sidecar is not None and sidecar.running and not sidecar.paused
 
     def run(self, *command: str | os.PathLike[str], **environment: object) -> Process:
-        """Start a program that uses this member's sidecar, as in a pod. A `.py` file runs with the test's Python."""
+        """Start a program that uses this member's sidecar, as in a pod. A `.py` file runs with the test's Python.
+
+        The sidecar also signs for a missing wallet in `load_hotkey_keypair`. Such code must be given `chain.url`,
+        because it connects to mainnet by default.
+        """
         if not command:
             raise ValueError('command: it is empty: name a program, as in run("miner.py")')
         python = [sys.executable] if os.fspath(command[0]).endswith(".py") else []
@@ -92,7 +103,10 @@ class Member:
         return self._spawn(Path(command[0]).name, [*python, *command], variables)
 
     def set_stake(self, alpha: float) -> None:
-        """Add or remove stake until the member has this amount, and wait until the store has applied the change."""
+        """Add or remove stake until the member has this amount, and wait until the store has applied the change.
+
+        Each member can spend 200,000 TAO. Permits change in the next epoch.
+        """
         _check_amount("alpha", alpha)
         with SubstrateInterface(self._subnet.chain.url) as chain:
             change = alpha - stake.get_stake(chain, self.hotkey, self.hotkey, _NETUID)
@@ -166,14 +180,14 @@ class Member:
 
 
 class Subnet:
-    """A running subnet with netuid 1 and commit-reveal. An epoch takes five seconds.
+    """A running subnet with netuid 1 and commit-reveal. An epoch takes five seconds, and nothing is rate-limited.
 
     The constructor returns when every sidecar signs and can use the store. The first validator creates the group and
     leads it. A validator with a higher rank takes over 30 seconds later, as in production.
 
     Args:
         validators: The stake of each validator, in alpha. They get the first UIDs.
-        miners: Number of miners.
+        miners: Number of miners. A subnet can have up to 64 members.
         tiers: The minimum stake of each tier by its name, such as `{"gold": 40_000, "silver": 10_000}`.
         minimum_stake: The stake that a validator needs, both for the sidecars and for a validator permit.
         store: Access rules for the store, such as `{"bindings": [{"to": "miner", "read": ["jobs/"]}]}`.

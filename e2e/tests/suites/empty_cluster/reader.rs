@@ -22,8 +22,9 @@ use e2e::{
 
 pub(crate) const PATIENCE: Duration = Duration::from_mins(3);
 
-/// The image that the reader of docs/subnets.md replaces.
-const SUBNET_IMAGE: &str = "registry.example/my-subnet/validator:1.0";
+/// The image that the reader of docs/subnets.md replaces, and the fields that a subnet with an image does not need.
+const PYTHON_IMAGE: &str = "python:3.12";
+const FIELDS_FOR_GIT: [&str; 3] = ["source:", "command:", "updates:"];
 
 /// The credentials in docs/reference/install.md, `USER` and `PASSWORD`, as docker-registry stores them.
 const LOGIN: &str = "USER:$2a$05$QdNJJipZ5Dmu1n0L2RQAYuKoyKQoSSWSzxOvFFZ5AI9aBiQifeFNe\n";
@@ -177,7 +178,9 @@ impl World {
         self.serve_chain(&self.checkout.join("e2e/quickstart.genesis.json"))?;
         run(install, Some(home))?;
         let commands = self.blocks("docs/subnets.md", "validator")?.concat();
-        let output = run(&commands.replace(SUBNET_IMAGE, subnet).replace("--timeout=6h", "--timeout=5m"), Some(home))?;
+        let is_for_git = |line: &&str| FIELDS_FOR_GIT.iter().any(|field| line.trim_start().starts_with(field));
+        let commands: String = commands.split_inclusive('\n').filter(|line| !is_for_git(line)).collect();
+        let output = run(&commands.replace(PYTHON_IMAGE, subnet).replace("--timeout=6h", "--timeout=5m"), Some(home))?;
         let row = output.lines().find(|line| line.starts_with("sn1")).context("no validator in the table")?;
         ensure!(row.split_whitespace().nth(1) == Some("True"), "{output}");
         run("kubectl wait --for=condition=WalletHook validator/sn1 --timeout=3m", None).map(drop)

@@ -50,7 +50,7 @@ fn readme_installs_a_ready_validator_from_the_registry() -> Result<()> {
     ensure!(digests(&published).len() == 6 && digests(&published) == digests(&repeated), "{published}\n{repeated}");
 
     let home = tempfile::tempdir()?;
-    let install = world.blocks("docs/reference/install.md", "release")?.concat();
+    let install = world.blocks("RELEASING.md", "release")?.concat();
     world.first_validator(&install, home.path())?;
 
     // A private registry refuses what it does not know, and a new version arrives with the Secret.

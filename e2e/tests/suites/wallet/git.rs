@@ -1,4 +1,4 @@
-//! The manifest in `docs/git.md` follows a private repository. `git http-backend` and a package index run in the
+//! The manifest in `docs/subnets.md` follows a private repository. `git http-backend` and a package index run in the
 //! cluster.
 
 use anyhow::{Context as _, Result, ensure};

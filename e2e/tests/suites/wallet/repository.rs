@@ -1,11 +1,11 @@
-//! A subnet owner's private repository and a package index in the cluster, with the matching `docs/git.md` manifest.
+//! A subnet owner's private repository and a package index in the cluster, with the matching manifest of the manual.
 
 use anyhow::{Context as _, Result, ensure};
 use serde_json::{Value, json};
 
 use super::subnet::{Subnet, restrict};
 
-const PAGE: &str = include_str!("../../../../docs/git.md");
+const PAGE: &str = include_str!("../../../../docs/subnets.md");
 
 /// What the reader of the page replaces.
 const IMAGE: &str = "python:3.12";
@@ -42,7 +42,7 @@ while True:
 
 /// The spec in the page's manifest, for a user who is not root.
 pub(crate) fn spec(image: &str, servers: &str) -> Result<Value> {
-    let block = PAGE.split_once("```yaml\n").and_then(|(_, rest)| rest.split_once("```"));
+    let block = PAGE.split_once("\n---\n").and_then(|(_, rest)| rest.split_once("\nYAML\n"));
     let mut manifest = block.context("the page has no manifest")?.0.to_owned();
     for (shown, real) in [(IMAGE, image), (REPOSITORY, &format!("http://{servers}/renamed/subnet"))] {
         ensure!(manifest.contains(shown), "the manifest does not contain {shown}");

@@ -102,7 +102,11 @@ class Btauth(_Signed):
 
     `Btauth(keypair, receiver, deadline=12, max_response_bytes=65_536)` replaces these limits. `deadline` is in seconds,
     from connecting until the last byte of the response, and raises `httpx.TimeoutException`. `max_response_bytes`
-    limits the body as it is transmitted, disables compression, and raises `AuthError`.
+    limits the body as it is transmitted, disables compression, and raises `AuthError`. Encryption adds a third.
+
+    A request can overrun its deadline with HTTP/2 or a third-party transport, which check it only when a chunk arrives,
+    and while it waits for headers on a connection that a request without limits has opened. An event hook that reads
+    the body runs before the default size limit, so set `max_response_bytes` if you use one.
     """
 
     def auth_flow(self, request: httpx.Request) -> Generator[httpx.Request, httpx.Response, None]:
@@ -186,8 +190,10 @@ class EncryptedFiber(_Signed):
     Receivers that run Mycelium speak version 2 of the protocol: they prove their hotkey, and encrypt their responses
     too. `min_version=2` refuses all others.
 
-    A failed exchange raises `AuthError` or `httpx.HTTPError`. Each of its two answers must be complete within the
-    client's read timeout.
+    A failed exchange raises `AuthError` or `httpx.HTTPError`. Each of its two answers must be uncompressed, have at
+    most 16 KiB, and be complete within the client's read timeout.
+
+    Receivers other than a `Verifier` get a JSON object with the additional field `nonce`, as they would from Fiber.
     """
 
     def __init__(

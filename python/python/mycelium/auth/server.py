@@ -65,6 +65,9 @@ class VerifiedRequest:
 class Verifier:
     """Checks the signature, receiver and age of a request, that a validator sent it, and that it is not a replay.
 
+    A sender that is no validator gets the status 403, an unknown symmetric key 400, and a missing header of Fiber 422.
+    Every other failure gets 401.
+
     Use the object as a dependency. `install` adds what Fiber's encrypted protocol needs to the application:
 
         verifier = Verifier(keypair, metagraph)

@@ -131,7 +131,8 @@ class SubstrateInterface:
 
         `timeout` is the time limit of a call in seconds. A call tries again until then. If an endpoint fails, limits
         the rate or has no new blocks, the next one of `fallback_urls` is used. Options of `substrateinterface` are
-        accepted and have no effect.
+        accepted and have no effect. If the node's latest block is more than five minutes old, reads log a warning and
+        return the stale data, and no weights are signed.
 
         Raises `ArgumentError` for an invalid address and `ChainConnectionError` if no endpoint works.
         """
@@ -495,6 +496,9 @@ class SubstrateInterface:
 
         The calls of one key take turns. An axon or Prometheus endpoint that the chain already has is not submitted. In
         a pod without a key, the sidecar submits the calls that it allows. Other calls raise `SignerError`.
+
+        A call waits for its turn for `timeout` plus 64 blocks, and then proceeds anyway. If blocks or finality stall,
+        it raises `OutcomeUnknownError` after `timeout` plus five block times.
         """
         submit_in_pod = getattr(hotkey_of(keypair), "submit_call", None)
         if submit_in_pod is not None:

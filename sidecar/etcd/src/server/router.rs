@@ -59,7 +59,7 @@ where
 }
 
 /// The error message for etcd calls that the store does not implement.
-const UNKNOWN: &str = "the store does not offer this call: docs/store-compatibility.md has the list of calls";
+const UNKNOWN: &str = "the store does not offer this call: docs/reference/store.md has the list of calls";
 
 /// Routes each call to one of the store's gRPC services, by the service name at the start of the call's path.
 #[derive(Debug, Clone)]

@@ -173,26 +173,25 @@ fn pm2_validator_moves_with_its_scores_through_an_update_and_back() -> Result<()
     let second_subnet = reader.run("pm2 pid sn8")?;
 
     reader.follow("docs/install.md", "# Install", "")?;
-    reader.follow("docs/migrate-from-pm2.md", "# Migrate from pm2", "## Updates")?;
-    reader.follow("docs/status.md", "# Status", "")?;
+    reader.follow("docs/migrate.md", "# Migrate from pm2", "## Updates")?;
+    reader.follow("docs/daily-work.md", "# Daily work", "")?;
     let moved = reader.saved_points(7)?;
     ensure!(moved > POINTS && reader.points_at_start()? == moved, "the pod has started without the {moved} points");
     let second_points = reader.saved_points(8)?;
 
     reader.run("release")?;
-    reader.follow("docs/migrate-from-pm2.md", "## Updates", "## Revert")?;
+    reader.follow("docs/migrate.md", "## Updates", "## Revert")?;
     reader.run("kubectl logs validator-sn7-owner-hot | grep 'second release'")?;
     let updated = reader.points_at_start()?;
     ensure!(updated > moved, "after the update, the program has found {updated} points");
 
     reader.follow("docs/updates.md", "# Updates", "")?;
     reader.follow("docs/backup.md", "# Back up", "")?;
-    reader.follow("docs/subnets.md", "# Add subnets", "")?;
 
     // A script starts the old program again.
     reader.run("(cd ~/subnet-7 && start_app 7)")?;
     reader.follow("docs/troubleshooting.md", "# Troubleshooting", "")?;
-    reader.follow("docs/migrate-from-pm2.md", "## Revert", "")?;
+    reader.follow("docs/migrate.md", "## Revert", "")?;
     ensure!(reader.saved_points(7)? >= updated, "pm2 has not got the newer scores");
     reader.until_weights("sn7")?;
 
@@ -224,7 +223,7 @@ fn chain_node(reader: &mut Reader) -> Result<()> {
     reader.own.push(("docs/chain-node.yaml", manifest.display().to_string()));
 
     reader.run("cd $CHECKOUT")?;
-    reader.follow("docs/chain-node.md", "# Run your own subtensor node", "")?;
+    reader.follow("docs/gateway.md", "## Run your own subtensor node", "")?;
     reader.run("kubectl --namespace mycelium-system scale statefulset subtensor --replicas=0")?;
     let metrics = "kubectl get --raw /api/v1/namespaces/mycelium-system/services/mycelium-gateway:9944/proxy/metrics";
     wait_until(PATIENCE, "the public endpoint", || reader.run(&format!("{metrics} | grep 'in_use.*my-node.* 1'")))

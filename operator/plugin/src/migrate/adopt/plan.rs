@@ -306,7 +306,7 @@ fn describe_endpoint(imported: &Imported, chain: &Chain, summary: &mut PlanSumma
         summary.check(Check::Endpoint, question, "If the pod's endpoint is on the right chain");
     } else if leaves(is_own_node) {
         let question = "the pod would use the public endpoint instead of your own subtensor node: \
-            add it to the gateway with the chart value gateway.endpointsSecret (docs/chain-node.md)";
+            add it to the gateway with the chart value gateway.endpointsSecret (docs/gateway.md)";
         summary.check(Check::Endpoint, question, "To use the public endpoint, which is rate-limited");
     }
 }

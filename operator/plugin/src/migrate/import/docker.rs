@@ -89,7 +89,7 @@ pub(super) fn connect(selection: &mut Selection, context: &mut Context) -> Resul
     let paths = Vec::from_iter(paths).join(", ");
     let kube_node = args.machine.clone().map_or_else(host_name, Ok)?;
     for message in [
-        "with Docker, the pod can read all keys on its machine: give this subnet its own hotkey on a machine without others (docs/child-hotkey.md), \
+        "with Docker, the pod can read all keys on its machine: give this subnet its own hotkey on a machine without others, \
          or keep the hotkey in a remote signer (docs/hotkey.md)".into(),
         format!(
             "the pod stays on the machine `{kube_node}` (--machine), whose files it uses for {paths} (--host-path). \

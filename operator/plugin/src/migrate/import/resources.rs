@@ -56,7 +56,7 @@ pub(super) fn build(selection: &mut Selection, kubectl: &Kubectl, context: &mut 
     if mode.is_some() {
         let message = "the subnet's code receives the hotkey in a read-only wallet: \
             turn off any script that writes the key there, or pass --wallet with other names. \
-            Any release can steal that key, so give this subnet its own hotkey (docs/child-hotkey.md)";
+            Any release can steal that key, so give this subnet its own hotkey (docs/hotkey.md)";
         context.report.warn(&services[0].place, message);
     }
     let (source, login) = source(&prefix, context)?;
@@ -167,7 +167,7 @@ fn endpoints(program: &Service, context: &mut Context) -> Vec<String> {
     if !context.is_running && endpoints.iter().any(|endpoint| chain::is_own_node(endpoint)) {
         let message = "your own subtensor node is replaced by the Network's endpoint, \
             which is the public one by default: to keep using yours, \
-            add it to the gateway with the chart value gateway.endpointsSecret (docs/chain-node.md)";
+            add it to the gateway with the chart value gateway.endpointsSecret (docs/gateway.md)";
         context.report.warn(&program.place, message);
     }
     endpoints

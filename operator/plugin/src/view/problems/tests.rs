@@ -149,7 +149,7 @@ fn scores_are_numbers_in_json_and_the_manual_lists_each_field() {
     workload.status.neuron.as_mut().unwrap().vtrust = "0.7500".into();
     let row = json!(Summary::of(&workload, NOW));
     assert_eq!(row["vtrust"], 0.75);
-    let manual = include_str!("../../../../../docs/reference/earnings.md");
+    let manual = include_str!("../../../../../docs/reference/status.md");
     for field in row.as_object().unwrap().keys() {
         assert!(manual.contains(&format!("`{field}`")), "{field}");
     }
