@@ -21,7 +21,7 @@ def schema_of(manifest, directory):
     group, version = manifest["apiVersion"].split("/")
     controller = group.partition(".")[0]
     module = f"github.com/fluxcd/{controller}-controller@{CONTROLLERS[controller]}"
-    answer = subprocess.check_output(["go", "mod", "download", "-json", module], cwd=directory)  # noqa: S607
+    answer = subprocess.check_output(["go", "mod", "download", "-json", module], cwd=directory)
     files = (Path(json.loads(answer)["Dir"]) / "config/crd/bases").glob("*.yaml")
     crds = [yaml.safe_load(file.read_text())["spec"] for file in files]
     (crd,) = (one for one in crds if one["names"]["kind"] == manifest["kind"])

@@ -104,7 +104,7 @@ def page() -> Iterator[str]:
     for name in OWN:
         yield from module_entry(package[name] if name else package, shown)
     yield "## Test fixtures"
-    yield "The package `mycelium_devchain` also has the [`devchain` fixture](../../e2e/devchain/README.md), for a chain."
+    yield "The package `mycelium_devchain` also has the [`devchain` fixture](../../e2e/devchain/README.md)."
     yield from module_entry(sources.devchain_package()["subnet"], shown)
     yield "## Fiber's interface"
     yield "These modules provide compatibility with code written for Fiber. See the [guide](../from-fiber-or-sdk.md)."

@@ -1,4 +1,4 @@
-"""Runs the columns of the tables in `docs/from-fiber-or-sdk.md`. Each cell contains statements, and the columns do the same.
+"""Runs the tables in `docs/from-fiber-or-sdk.md`. Each cell contains statements, and the columns do the same.
 
 `guides.py bittensor-11` runs the column of the SDK. `.ci/test` calls it in the environment of that SDK. pytest
 runs the column of Mycelium.
