@@ -97,7 +97,7 @@ fn startup_failure_prints_one_line_with_the_reason() {
     std::fs::write(&hotkey, r#"{"secretSeed": "0x12", "ss58Address": "5Grw"}"#).unwrap();
     refused(&[&hotkey, "field `secretSeed`", "copy the file from the wallet again"], &[]);
     std::fs::write(&hotkey, "$NACL...").unwrap();
-    refused(&[&hotkey, "is encrypted", "--no-use-password"], &[]);
+    refused(&[&hotkey, "is encrypted", "btcli wallet regen-hotkey"], &[]);
     std::fs::remove_file(&hotkey).unwrap();
     refused(&[&hotkey, "cannot be read", "check the path"], &[]);
     std::fs::write(&hotkey, format!("0x{}", "01".repeat(32))).unwrap();
