@@ -18,10 +18,12 @@ use crate::cluster::wait::Wait;
 /// on another Kubernetes node that can mount all of its volumes. The command refuses a switchover that would leave data
 /// behind.
 ///
+/// Without standbys, later pods also prefer the new Kubernetes node.
+///
 /// To migrate a validator or miner from pm2 or Docker Compose, use `adopt` instead.
 ///
 /// The command needs permission to patch the resource. Without standbys, it also needs permission to patch pods, list
-/// Nodes, and get PersistentVolumes and PVCs, and the new Kubernetes node stays the preferred one.
+/// Nodes, and get PersistentVolumes and PVCs.
 #[derive(clap::Args)]
 #[command(after_help = "Examples:
   # Switch over to the first eligible standby or Kubernetes node

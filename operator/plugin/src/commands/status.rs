@@ -20,7 +20,7 @@ use crate::view::summary::Summary;
 
 /// Show the health and earnings of validators and miners, worst first.
 ///
-/// To report rate limiting, it needs permission to list pods and get pods/proxy.
+/// To report rate limiting, the command needs permission to list pods and get pods/proxy.
 #[derive(clap::Args)]
 #[command(after_help = "Examples:
   # Show validators and miners in all namespaces

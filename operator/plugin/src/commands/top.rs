@@ -26,7 +26,8 @@ const MEASURING_MAX: Duration = Duration::from_secs(10);
 /// The largest user of memory is listed first. CPU and MEMORY cover the whole pod, including its sidecar, and 100% is
 /// one core. DATA is the disk space of the files on its volumes, measured with the image's own `du`.
 ///
-/// The command needs permission to list pods, get nodes/proxy and, for DATA, exec in pods. The image must contain `sh`.
+/// The command needs permission to list pods and get nodes/proxy. DATA also needs permission to exec in pods, and an
+/// image that contains `sh`.
 #[derive(clap::Args)]
 #[command(after_help = "Examples:
   kubectl mycelium top -A

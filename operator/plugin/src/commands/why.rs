@@ -42,7 +42,8 @@ const EVIDENCE_MAX: Duration = Duration::from_secs(7);
 ///
 /// Exits with code 2 if the validator or miner is failing.
 ///
-/// For all details, it needs permission to get pods, pods/log and pods/proxy, list pods and events, and exec in pods.
+/// To show all details, the command needs permission to get pods, pods/log and pods/proxy, list pods and events, and
+/// exec in pods.
 #[derive(clap::Args)]
 #[command(after_help = "Examples:
   # Diagnose a validator
