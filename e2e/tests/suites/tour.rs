@@ -27,7 +27,8 @@ const CHANGES: [&str; 5] = ["apply", "delete", "release", "tx", "backup"];
 fn commands_of_the_tour_print_what_the_page_shows() -> Result<()> {
     let world = World::at_rest()?;
     restore_initial_state(&world)?;
-    let mut shell = shell(&world)?;
+    let directory = tempfile::tempdir()?;
+    let mut shell = shell(&world, directory.path())?;
     let mut result: Result<()> = Ok(());
     for example in examples(PAGE)? {
         // After a failure the other commands still run, because they undo the changes of the earlier ones.
@@ -43,8 +44,8 @@ fn commands_of_the_tour_print_what_the_page_shows() -> Result<()> {
 fn tutorial_ends_with_revealed_weights() -> Result<()> {
     let world = World::at_rest()?;
     let project = tempfile::tempdir()?;
-    let mut shell = shell(&world)?;
-    shell.run(&format!("MYCELIUM='{}/..'; cd '{}'", env!("CARGO_MANIFEST_DIR"), project.path().display()))?;
+    let mut shell = shell(&world, project.path())?;
+    shell.run(&format!("MYCELIUM='{}/..'", env!("CARGO_MANIFEST_DIR")))?;
     let copy = TUTORIAL.split("```").find_map(|block| block.strip_prefix("sh\ncp ")).context("no `cp` command")?;
     shell.check(&Example { command: format!("cp {copy}"), output: Vec::new() })?;
     for example in examples(TUTORIAL)? {
@@ -101,12 +102,12 @@ fn changes_the_cluster(example: &Example) -> bool {
     example.command.split_whitespace().any(|word| CHANGES.contains(&word))
 }
 
-/// Starts bash with the kubectl and the kubeconfig of the other suites.
-fn shell(world: &World) -> Result<Shell> {
+/// Starts bash with the kubectl and the kubeconfig of the other suites. The pages' commands write files to `directory`.
+fn shell(world: &World, directory: &Path) -> Result<Shell> {
     let kubectl = world.kubectl.command(&[]);
     let folder = Path::new(kubectl.get_program()).parent().context("kubectl has no folder")?;
     let mut bash = Command::new("timeout");
-    bash.args([SHELL_TIMEOUT_S, "bash"]);
+    bash.args([SHELL_TIMEOUT_S, "bash"]).current_dir(directory);
     bash.envs(kubectl.get_envs().filter_map(|(name, value)| Some((name, value?))));
     let mut shell = Shell::start(&mut bash)?;
     shell.run(&format!("export PATH='{}':$PATH", folder.display()))?;
