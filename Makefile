@@ -378,7 +378,7 @@ LIBRARY_SOURCES := $(wildcard e2e/conformance/environments/requirements-*.txt) e
 
 $(VENV)/.demo: python/requirements-test.txt $(LIBRARY_SOURCES) $(VENV)/.build
 	@echo 'Installing the Bittensor SDK, with the beacon key of the development chain'
-	@$(VENV)/bin/pip install --quiet --constraint $< pydantic
+	@$(VENV)/bin/pip install --quiet --constraint $< h11 pydantic
 	@e2e/conformance/run.py --python bittensor-11 >/dev/null
 	@touch $@
 

@@ -26,7 +26,9 @@ def test_package_requires_no_other_chain_library() -> None:
     assert not names & conflicting
     assert not {name for name in names if "websocket" in name}
     required = {re.split(r"[^\w.-]", line)[0].lower() for line in lines if "extra ==" not in line}
-    assert required == {"pydantic"}, "discuss a new dependency before you add it"
+    assert required == {"h11", "pydantic"}, "discuss a new dependency before you add it"
+    # `make demo` installs them before it has built the package.
+    assert f"--constraint $< {' '.join(sorted(required))}\n" in (Path(__file__).parents[2] / "Makefile").read_text()
 
 
 def test_extra_full_installs_what_fibers_functions_need() -> None:

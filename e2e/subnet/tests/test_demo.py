@@ -9,19 +9,22 @@ import signal
 import subprocess
 import sys
 import tempfile
+import venv
+from importlib.metadata import distribution, requires
 from pathlib import Path
 
 import pytest
+from packaging.requirements import Requirement
 
 from world import DEADLINE_S, ROOT, SIDECAR, TESTS, output, until
 
 
 class Demo:
-    def __init__(self, directory, *flags, **variables):
+    def __init__(self, directory, *flags, python=sys.executable, **variables):
         variables |= {"TMPDIR": directory, "PYTHONPATH": f"{TESTS}:{os.environ['PYTHONPATH']}"}
         self.directory = Path(directory)
         self.process = subprocess.Popen(
-            [sys.executable, ROOT / "e2e/demo.py", *flags],
+            [python, ROOT / "e2e/demo.py", *flags],
             env=os.environ | variables,
             cwd=directory,
             stdout=subprocess.PIPE,
@@ -57,8 +60,28 @@ def directory():
         yield directory
 
 
-def test_demo_shows_the_wallet_and_revealed_weights(directory):
-    demo = Demo(directory)
+def dependencies(name):
+    """The names of all packages that pip installs with this one."""
+    names = set()
+    for requirement in map(Requirement, requires(name) or []):
+        if requirement.marker is None or requirement.marker.evaluate({"extra": ""}):
+            names |= {requirement.name, *dependencies(requirement.name)}
+    return names
+
+
+@pytest.fixture
+def bare_python(tmp_path):
+    """A Python without the tests' libraries, as in a fresh clone."""
+    venv.create(tmp_path, symlinks=True)
+    (site,) = tmp_path.glob("lib/python*/site-packages")
+    for package in map(distribution, dependencies("mycelium-bittensor")):
+        for name in {file.parts[0] for file in package.files} - {"__pycache__"}:
+            (site / name).symlink_to(package.locate_file(name))
+    return tmp_path / "bin/python"
+
+
+def test_demo_shows_the_wallet_and_revealed_weights(directory, bare_python):
+    demo = Demo(directory, python=bare_python)
     text = demo.finish(0)
     assert "no key in its" in text
     assert "Balances.transfer_keep_alive" in text

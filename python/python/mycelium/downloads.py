@@ -1,7 +1,6 @@
 """Results that are too large for the store. The miner answers with a link, and the validator downloads the file.
 
-A miner chooses the URL and controls the server, so `download` trusts neither. It needs the library `h11`, which the
-extra `full` installs. Python's `http.client` is no alternative, because one header can keep it busy for minutes.
+A miner chooses the URL and controls the server, so `download` trusts neither.
 """
 
 import hashlib
@@ -14,10 +13,10 @@ from contextlib import suppress
 from functools import cache
 from urllib.parse import SplitResult, urljoin, urlsplit
 
+import h11
 from pydantic import BaseModel, Field, ValidationError
 
 from mycelium import _arguments, _pod
-from mycelium._conversions import _library
 from mycelium._native import is_public_ip
 from mycelium.errors import ArgumentError, DownloadError, MyceliumError
 from mycelium.sidecar import Sidecar
@@ -105,7 +104,7 @@ def _follow(url: str, size: int, end: float) -> bytes:
 
 def _get(channel: socket.socket, url: SplitResult, size: int, end: float) -> bytes | str:
     """Send a request, and return the body of the response, or the location that it redirects to."""
-    h11 = _library("h11")
+    # One header can keep Python's `http.client` busy for minutes.
     http = h11.Connection(h11.CLIENT, max_incomplete_event_size=_READ_BYTES)
     target = (url.path or "/") + (f"?{url.query}" if url.query else "")
     headers = [("Host", url.netloc), ("User-Agent", "mycelium"), ("Connection", "close")]
