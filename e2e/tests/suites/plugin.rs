@@ -5,6 +5,7 @@ mod adopt;
 mod daily;
 mod dashboard;
 mod import;
+mod logs;
 mod status;
 mod top;
 mod why;

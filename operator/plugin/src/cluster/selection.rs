@@ -7,6 +7,7 @@ use anyhow::{Result, ensure};
 
 use super::kubectl::Kubectl;
 use super::parallel;
+use super::target::Target;
 use super::workload::Workload;
 use crate::{host, output};
 
@@ -52,21 +53,28 @@ pub(crate) struct Selection {
 }
 
 impl Selection {
-    /// Runs `action` with the name of each selected workload, and continues after a failure. For `--all`, `skip` returns
-    /// why the command `verb` does not apply to a workload.
+    /// Runs `action` for each selected workload, and continues after a failure. For `--all`, `skip` returns why the
+    /// command `verb` does not apply to a workload.
     pub(crate) fn run(
         &self,
         kubectl: &Kubectl,
         verb: &str,
         skip: impl Fn(&Workload) -> Option<&'static str>,
-        action: impl Fn(&str) -> Result<()> + Sync,
+        action: impl Fn(Target) -> Result<()> + Sync,
     ) -> Result<()> {
+        let listed = if self.all { self.confirm_all(kubectl, verb, skip)? } else { Vec::new() };
+        let run = |name: &str| {
+            let known = listed.iter().find(|workload| workload.reference() == name);
+            let workload = known.cloned().map_or_else(|| Workload::find(kubectl, name), Ok)?;
+            // The workload can have changed while the user was asked.
+            action(Target::of(kubectl, workload).now()?)
+        };
         if let [name] = &self.names[..] {
-            return action(name);
+            return run(name);
         }
-        let names = if self.all { self.confirm_all(kubectl, verb, skip)? } else { self.names.clone() };
+        let names = if self.all { listed.iter().map(Workload::reference).collect() } else { self.names.clone() };
         let results = parallel::map(&names, |name| {
-            action(name).inspect_err(|error| output::note(&format!("error: {name}: {error:#}")))
+            run(name).inspect_err(|error| output::note(&format!("error: {name}: {error:#}")))
         });
         let failed: Vec<&str> =
             names.iter().zip(results).filter(|(_, result)| result.is_err()).map(|(name, _)| name.as_str()).collect();
@@ -85,23 +93,23 @@ impl Selection {
         kubectl: &Kubectl,
         verb: &str,
         skip: impl Fn(&Workload) -> Option<&'static str>,
-    ) -> Result<Vec<String>> {
+    ) -> Result<Vec<Workload>> {
         let workloads = Workload::list(kubectl, false)?;
         ensure!(!workloads.is_empty(), "no validators or miners found in this namespace: -n selects another");
-        let (mut names, mut rows) = (Vec::new(), vec![vec!["NAME".to_owned(), "ACTION".to_owned()]]);
-        for workload in &workloads {
-            if let Some(reason) = skip(workload) {
+        let (mut selected, mut rows) = (Vec::new(), vec![vec!["NAME".to_owned(), "ACTION".to_owned()]]);
+        for workload in workloads {
+            if let Some(reason) = skip(&workload) {
                 rows.push(vec![workload.reference(), format!("none: {reason}")]);
             } else {
                 rows.push(vec![workload.reference(), verb.to_owned()]);
-                names.push(workload.reference());
+                selected.push(workload);
             }
         }
         output::note(&output::table(&rows).join("\n"));
-        if !names.is_empty() {
+        if !selected.is_empty() {
             host::confirm(self.yes)?;
         }
-        Ok(names)
+        Ok(selected)
     }
 }
 

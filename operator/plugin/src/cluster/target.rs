@@ -53,12 +53,16 @@ impl Target {
 
     /// Like [`Self::find`], for commands that need the operator to act.
     pub(crate) fn find_managed(kubectl: &Kubectl, name: &str) -> Result<Self> {
-        let target = Self::find(kubectl, name)?;
-        target.check_managed()?;
-        if let Some(hold) = target.workload.status.holds.first() {
-            return Err(hold::refusal(&target.workload.reference(), hold.reason));
+        Self::find(kubectl, name)?.managed()
+    }
+
+    /// Fails unless the operator would act on a request.
+    pub(crate) fn managed(self) -> Result<Self> {
+        self.check_managed()?;
+        if let Some(hold) = self.workload.status.holds.first() {
+            return Err(hold::refusal(&self.workload.reference(), hold.reason));
         }
-        Ok(target)
+        Ok(self)
     }
 
     /// Like [`Self::find`], for commands that take or end a hold.

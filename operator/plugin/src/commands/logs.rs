@@ -12,11 +12,11 @@ use jiff::{Span, Timestamp, civil};
 use sidecar_data::log::{Kind, Query, Record};
 
 use crate::cluster::kubectl::Kubectl;
-use crate::cluster::last_lines;
 use crate::cluster::logs::CutOff;
 use crate::cluster::selection::Listing;
 use crate::cluster::target::Target;
 use crate::cluster::workload::Workload;
+use crate::cluster::{last_lines, parallel};
 use crate::output::{self, LogStyle};
 use crate::view::log::{Log, Sink, Tail};
 
@@ -102,20 +102,27 @@ fn time(text: &str) -> Result<Timestamp, &'static str> {
 pub(crate) fn run(kubectl: &Kubectl, args: &Args) -> Result<ExitCode> {
     let workloads = args.listing.some(kubectl)?;
     if args.follow {
-        return follow_all(kubectl, workloads, args);
+        return follow_all(kubectl, &workloads, args);
     }
-    let mut has_printed = false;
-    for workload in workloads {
-        let mut printer = Printer::new(&workload, args);
+    // An archive can be too large to keep in memory until its turn, and `--failed` prints a heading for each workload.
+    let is_short = args.listing.name.is_none() && args.query().since.is_none() && !args.failed;
+    let read = |workload: &Workload| {
+        let mut printer = Printer { is_waiting: is_short, ..Printer::new(workload, args) };
         let result = if args.failed {
-            print_failed(kubectl, &workload, args.query(), &mut printer)
+            print_failed(kubectl, workload, args.query(), &mut printer)
         } else {
             args.reader(kubectl, workload).and_then(|mut reader| reader.print_past(&mut printer))
         };
-        match result {
-            Ok(()) => has_printed = true,
-            Err(error) if args.listing.name.is_some() || error.is::<io::Error>() => return Err(error),
-            Err(error) => printer.note(&format!("{error:#}")),
+        (printer, result)
+    };
+    let mut has_printed = false;
+    for batch in workloads.chunks(if is_short { parallel::THREADS_MAX } else { 1 }) {
+        for (printer, result) in parallel::map(batch, read) {
+            match result.and_then(|()| output::print(&printer.buffer)) {
+                Ok(()) => has_printed = true,
+                Err(error) if args.listing.name.is_some() || error.is::<io::Error>() => return Err(error),
+                Err(error) => printer.note(&format!("{error:#}")),
+            }
         }
     }
     Ok(if has_printed { ExitCode::SUCCESS } else { ExitCode::FAILURE })
@@ -129,10 +136,10 @@ impl Args {
         Query { since, until: None, tail }
     }
 
-    fn reader(&self, kubectl: &Kubectl, workload: Workload) -> Result<Reader> {
+    fn reader(&self, kubectl: &Kubectl, workload: &Workload) -> Result<Reader> {
         let query = self.query();
         let is_plain_and_named = self.listing.name.is_some() && self.container.is_none();
-        let mut target = Target::of(kubectl, workload);
+        let mut target = Target::of(kubectl, workload.clone());
         target.pod = target.kubectl.find(&format!("pod/{}", target.object_name()))?;
         Ok(Reader {
             log: Log::new(target, self.container.as_deref(), query),
@@ -143,7 +150,7 @@ impl Args {
 }
 
 /// Follows the logs until all workloads are deleted or the output is closed.
-fn follow_all(kubectl: &Kubectl, workloads: Vec<Workload>, args: &Args) -> Result<ExitCode> {
+fn follow_all(kubectl: &Kubectl, workloads: &[Workload], args: &Args) -> Result<ExitCode> {
     ensure!(
         workloads.len() <= FOLLOWED_MAX,
         "-f follows at most {FOLLOWED_MAX} validators and miners, but there are {}: enter a name, \
@@ -151,9 +158,9 @@ fn follow_all(kubectl: &Kubectl, workloads: Vec<Workload>, args: &Args) -> Resul
         workloads.len()
     );
     let (sender, results) = mpsc::channel();
-    for workload in workloads {
-        let (sender, mut printer) = (sender.clone(), Printer::new(&workload, args));
-        let reader = args.reader(kubectl, workload)?;
+    for reader in parallel::map(workloads, |workload| args.reader(kubectl, workload)) {
+        let reader = reader?;
+        let (sender, mut printer) = (sender.clone(), Printer::new(&reader.log.target.workload, args));
         thread::spawn(move || sender.send(reader.follow(&mut printer)));
     }
     drop(sender);
@@ -259,6 +266,8 @@ struct Printer {
     prefix: String,
     style: LogStyle,
     buffer: String,
+    /// Whether the lines stay in the buffer, because those of other workloads come first.
+    is_waiting: bool,
 }
 
 impl Printer {
@@ -269,7 +278,7 @@ impl Printer {
             (None, false) => format!("{} | ", workload.reference()),
         };
         let style = LogStyle { has_timestamps: args.timestamps, has_colours: console::colors_enabled() };
-        Self { prefix, style, buffer: String::new() }
+        Self { prefix, style, buffer: String::new(), is_waiting: false }
     }
 
     fn note(&self, text: &str) {
@@ -286,6 +295,9 @@ impl Sink for Printer {
     }
 
     fn flush(&mut self) -> Result<()> {
+        if self.is_waiting {
+            return Ok(());
+        }
         output::print(&std::mem::take(&mut self.buffer))
     }
 }

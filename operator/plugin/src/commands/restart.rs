@@ -35,12 +35,11 @@ pub(crate) struct Args {
 }
 
 pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
-    args.selection.run(kubectl, "restart", why_not_running, |name| restart(kubectl, name, args))
+    args.selection.run(kubectl, "restart", why_not_running, |target| restart(&target.managed()?, args))
 }
 
-fn restart(kubectl: &Kubectl, name: &str, args: &Args) -> Result<()> {
-    let target = Target::find_managed(kubectl, name)?;
-    files::check_clean(&target, args.clean)?;
+fn restart(target: &Target, args: &Args) -> Result<()> {
+    files::check_clean(target, args.clean)?;
     if args.now {
         target.pod()?;
         target.kubectl.run(&["delete", "pod", &target.object_name(), "--wait=false"])?;
@@ -52,5 +51,5 @@ fn restart(kubectl: &Kubectl, name: &str, args: &Args) -> Result<()> {
     }
     let pod = target.until_ready(&args.wait.timeout, UP_TO_DATE, |_, pod| Ok(target.is_other(pod)))?;
     target.say("restarted")?;
-    if args.clean { files::report(&target, &pod, true) } else { Ok(()) }
+    if args.clean { files::report(target, &pod, true) } else { Ok(()) }
 }

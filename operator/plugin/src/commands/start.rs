@@ -41,7 +41,7 @@ pub(crate) struct Args {
 }
 
 pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
-    args.selection.run(kubectl, "start", skip, |name| start(kubectl, name, args))
+    args.selection.run(kubectl, "start", skip, |target| start(target, args))
 }
 
 /// Limits `--all` to undoing `stop`. Any other start confirms that no second copy is running, which takes a name.
@@ -49,8 +49,7 @@ fn skip(workload: &Workload) -> Option<&'static str> {
     if suspension::is_only_stopped(workload) { None } else { Some("it was not stopped with `stop`") }
 }
 
-fn start(kubectl: &Kubectl, name: &str, args: &Args) -> Result<()> {
-    let mut target = Target::find(kubectl, name)?;
+fn start(mut target: Target, args: &Args) -> Result<()> {
     // `stop` works with every operator, so undoing it must work too.
     if !suspension::is_only_stopped(&target.workload) {
         target = target.until_holds_are_known(&args.wait.timeout)?;

@@ -32,20 +32,19 @@ pub(crate) struct Args {
 }
 
 pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
-    args.selection.run(kubectl, "stop", |_| None, |name| stop(kubectl, name, args))
+    args.selection.run(kubectl, "stop", |_| None, |target| stop(&target, args))
 }
 
-fn stop(kubectl: &Kubectl, name: &str, args: &Args) -> Result<()> {
-    let target = Target::find(kubectl, name)?;
+fn stop(target: &Target, args: &Args) -> Result<()> {
     target.check_not_paused()?;
-    let result = match suspension::stop(&target)? {
+    let result = match suspension::stop(target)? {
         None => "stopped",
         Some(Suspension::Stop | Suspension::StopAfterOther) => "was already stopped",
         Some(Suspension::RevertedMigration | Suspension::Restore | Suspension::Other) => {
             "was already suspended, and now stays stopped until `start`"
         }
     };
-    if let Some(warning) = majority_warning(&target) {
+    if let Some(warning) = majority_warning(target) {
         output::note(&warning);
     }
     if !args.wait.is_on {
@@ -58,9 +57,12 @@ fn stop(kubectl: &Kubectl, name: &str, args: &Args) -> Result<()> {
 /// Returns a warning if the validators that keep running can no longer write to a store that is in use. Returns `None`
 /// if the user may not read the Network or its validators.
 fn majority_warning(target: &Target) -> Option<String> {
+    if !target.workload.is_validator() {
+        return None;
+    }
     let network = target.workload.network();
     let group = target.kubectl.get::<Network>(&[&network_resource(network)]).ok()?.status?.group?;
-    if !target.workload.is_validator() || !group.has_keys {
+    if !group.has_keys {
         return None;
     }
     let mut stopped = Workload::list(&target.kubectl, true).or_else(|_| Workload::list(&target.kubectl, false)).ok()?;

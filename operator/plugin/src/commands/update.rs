@@ -31,7 +31,7 @@ pub(crate) struct Args {
 }
 
 pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<()> {
-    args.selection.run(kubectl, "update", skip, |name| update(kubectl, name, args))
+    args.selection.run(kubectl, "update", skip, |target| update(&target.managed()?, args))
 }
 
 fn skip(workload: &Workload) -> Option<&'static str> {
@@ -44,8 +44,7 @@ fn skip(workload: &Workload) -> Option<&'static str> {
     why_not_running(workload)
 }
 
-fn update(kubectl: &Kubectl, name: &str, args: &Args) -> Result<()> {
-    let target = Target::find_managed(kubectl, name)?;
+fn update(target: &Target, args: &Args) -> Result<()> {
     let name = target.workload.reference();
     ensure!(
         target.workload.spec["updates"].is_object(),
