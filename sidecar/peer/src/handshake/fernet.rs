@@ -92,7 +92,7 @@ impl SymmetricKey {
     /// [`AuthError::Token`]
     pub fn decrypt(&self, token: &[u8], now: UnixTime, window: Duration) -> Result<Vec<u8>, AuthError> {
         let text = std::str::from_utf8(token).map_err(|_| AuthError::Token("is not a Fernet token"))?;
-        let token = standard(text.trim()).replace('+', "-").replace('/', "_");
+        let token = text.trim().replace('+', "-").replace('/', "_");
         let created_at = creation_time(&token)?;
         if created_at.distance(now) > window {
             return Err(AuthError::Token("is a Fernet token that was created too long ago or in the future"));
