@@ -5,6 +5,7 @@
 
 pub mod chain;
 pub mod process;
+pub mod script;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

@@ -65,6 +65,11 @@ pub(crate) async fn with_validators<T>(
     measure(&server)
 }
 
+/// Waits until the operator has acted on a command for the validators of [`with_validators`].
+pub(crate) fn wait_for_operator(server: &ApiServer) -> anyhow::Result<()> {
+    server.wait_for_silence(OPERATOR, Duration::from_secs(1), Duration::from_mins(2))
+}
+
 pub(crate) async fn measure() -> anyhow::Result<Vec<Measured>> {
     let folder = tempfile::tempdir()?;
     let chain = Chain::start(&program("MYCELIUM_DEVCHAIN")?, &genesis(folder.path(), NEURONS, 360)?, "12s")?;

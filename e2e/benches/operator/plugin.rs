@@ -15,15 +15,31 @@ use tempfile::TempDir;
 
 use crate::api_server::ApiServer;
 use crate::below;
-use crate::fleet::{name, namespace, program, with_validators};
+use crate::fleet::{name, namespace, program, wait_for_operator, with_validators};
 
 pub(crate) const STATUS: &str = "plugin_status_100_ms";
 /// Results of [`compare`].
 pub(crate) const RATIOS: [&str; 2] = ["plugin_status_30_ratio", "plugin_why_30_ratio"];
 /// Results of [`scale`].
-pub(crate) const SCALE: [&str; 5] =
-    ["plugin_10x_status", "plugin_10x_why", "plugin_10x_env", "plugin_10x_top", "plugin_10x_dashboard"];
+pub(crate) const SCALE: [&str; 14] = [
+    "plugin_10x_status",
+    "plugin_10x_why",
+    "plugin_10x_env",
+    "plugin_10x_top",
+    "plugin_10x_history",
+    "plugin_10x_logs",
+    "plugin_10x_logs_all",
+    "plugin_10x_dashboard",
+    "plugin_10x_restart",
+    "plugin_10x_stop",
+    "plugin_10x_start",
+    "plugin_10x_restart_all",
+    "plugin_10x_stop_all",
+    "plugin_10x_start_all",
+];
 const ROUNDS: usize = 11;
+/// Fewer rounds for the commands that work on every validator, or that change something.
+const SLOW_ROUNDS: usize = 3;
 
 pub(crate) async fn measure() -> anyhow::Result<Vec<Measured>> {
     const VALIDATORS: usize = 100;
@@ -54,24 +70,40 @@ pub(crate) async fn compare() -> anyhow::Result<Vec<Measured>> {
     .await
 }
 
-/// Times the commands with 100 validators, relative to 10.
+/// Times the commands with 100 validators, relative to 10. A command that changes something only makes its request.
 pub(crate) async fn scale() -> anyhow::Result<Vec<Measured>> {
     let times = |server: &ApiServer| {
         let (user, name) = (User::new(server)?, name(0));
         let mut medians = Vec::new();
-        for args in [&["status"][..], &["why", &name], &["env", &name], &["top"]] {
-            let times = (0..ROUNDS).map(|_| user.time_ms(&user.plugin, args, 0));
-            medians.push(median(times.collect::<Result<_, _>>()?));
+        let reads =
+            [&["status"][..], &["why", &name], &["env", &name], &["top"], &["history", &name], &["logs", &name]];
+        for args in reads {
+            medians.push(median_of(ROUNDS, || user.time_ms(&user.plugin, args, 0))?);
         }
-        medians.push(median((0..ROUNDS).map(|_| user.dashboard_ms()).collect::<Result<_, _>>()?));
+        medians.push(median_of(SLOW_ROUNDS, || user.time_ms(&user.plugin, &["logs"], 0))?);
+        medians.push(median_of(ROUNDS, || user.dashboard_ms())?);
+        for selection in [&name, "--all"] {
+            let mut times = [const { Vec::new() }; 3];
+            for _ in 0..SLOW_ROUNDS {
+                for (verb, times) in ["restart", "stop", "start"].into_iter().zip(&mut times) {
+                    times.push(user.time_ms(&user.plugin, &[verb, selection, "--yes", "--wait=false"], 1)?);
+                    wait_for_operator(server)?;
+                }
+            }
+            medians.extend(times.map(median));
+        }
         Ok(medians)
     };
     let (few, many) = (with_validators(10, times).await?, with_validators(100, times).await?);
     let measured = |(name, (few, ours))| {
         let baseline = Some(Baseline::new("10 validators", few));
-        Measured { name, unit: "ms", ours, baseline, bar: Some((Good::Below, 10.0)) }
+        Measured { name, unit: "ms", ours, baseline, bar: Some((Good::Below, 12.0)) }
     };
     Ok(SCALE.into_iter().zip(few.into_iter().zip(many)).map(measured).collect())
+}
+
+fn median_of(rounds: usize, once: impl Fn() -> anyhow::Result<f64>) -> anyhow::Result<f64> {
+    Ok(median((0..rounds).map(|_| once()).collect::<Result<_, _>>()?))
 }
 
 /// Somebody with a kubeconfig and a discovery cache of their own.

@@ -16,6 +16,7 @@ mod load;
 mod peer;
 mod process;
 mod python;
+mod signed_requests;
 mod submission;
 
 use std::process::ExitCode;
@@ -47,6 +48,9 @@ fn main() -> ExitCode {
         python::ratio(&["py_first_nodes_fiber_ratio"], "the libraries of Fiber 2.5", 10.0),
         python::ratio(&["py_get_nodes_256_ratio"], "the libraries of Fiber 2.5", 200.0),
         python::ratio(&["py_metagraph_2500_ratio"], "bittensor 11.3.11", 1.5),
+        python::ratio(&["py_set_weights_256_ratio"], "bittensor 11.3.11", 1.0),
+        python::ratio(&["py_set_weights_2500_ratio"], "bittensor 11.3.11", 1.0),
+        Bench::new(&signed_requests::NAMES, signed_requests::measure),
         python::growth(&["py_leak_1000_calls_mb"], 5.0),
         python::growth(&["py_soak_growth_mb"], 10.0),
         python::sealed(),

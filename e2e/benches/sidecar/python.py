@@ -25,7 +25,7 @@ sys.path.insert(0, str(ROOT / "e2e/devchain/python"))
 
 from mycelium_devchain import Devchain  # noqa: E402
 
-# Each library has a function `read` that returns the number of neurons.
+# Each library has a function `read` that makes the call, and returns the number of neurons.
 NODES = """
 from mycelium.chain.fetch_nodes import get_nodes_for_netuid
 from mycelium.chain.interface import get_substrate
@@ -50,6 +50,24 @@ from async_substrate_interface import SubstrateInterface
 connect = lambda: SubstrateInterface(ss58_format=42, use_remote_preset=True, url=url)
 substrate = connect()
 read = lambda: len(connect().runtime_call("SubnetInfoRuntimeApi", "get_metagraph", [1]).value["hotkeys"])
+"""
+
+# These two set a weight for each neuron, and wait until the block with the weights is final.
+SET_WEIGHTS = """
+import mycelium
+substrate, keypair = mycelium.SubstrateInterface(url), mycelium.Keypair.create_from_uri("//Alice")
+weights = {uid: uid + 100.0 for uid in range(neurons)}
+read = lambda: len(mycelium.set_weights(keypair, netuid=1, weights=weights, url=substrate).weights)
+"""
+SDK_SET_WEIGHTS = """
+import bittensor, types
+chain, keypair = bittensor.Subtensor(url), bittensor.sp_core.Keypair.create_from_uri("//Alice")
+wallet = types.SimpleNamespace(coldkey=keypair, coldkeypub=keypair, hotkey=keypair)
+uids = list(range(neurons))
+def read():
+    intent = bittensor.SetWeights(netuid=1, uids=uids, weights=[uid + 100.0 for uid in uids])
+    chain.execute(intent, wallet, wait_for_finalization=True).raise_for_failure()
+    return len(uids)
 """
 
 # Calls after the first one. The process ends without cleanup, which is no part of the results.
@@ -112,6 +130,8 @@ RATIOS = {
     "py_first_nodes_fiber_ratio": (256, "fiber", FIBER, NODES),
     "py_get_nodes_256_ratio": (256, "fiber", FIBER, NODES),
     "py_metagraph_2500_ratio": (2500, "bittensor-11", SDK, METAGRAPH),
+    "py_set_weights_256_ratio": (256, "bittensor-11", SDK_SET_WEIGHTS, SET_WEIGHTS),
+    "py_set_weights_2500_ratio": (2500, "bittensor-11", SDK_SET_WEIGHTS, SET_WEIGHTS),
 }
 # Mycelium runs in the environment of the SDK, so that both have the same Python.
 OWN_ENVIRONMENT = "bittensor-11"
@@ -169,8 +189,12 @@ def ratio(name: str, package: Path) -> list[float]:
     calls = 0 if "first" in name else 3
     ours: list[float] = []
     theirs: list[float] = []
-    options = {"epoch_consensus": "null"} if neurons > 256 else {}
-    with Devchain(neurons=neurons, hyperparameters=options, block_time="12s") as chain:
+    options: dict[str, object] = {"epoch_consensus": "null"} if neurons > 256 else {}
+    block_time = "12s"
+    if own == SET_WEIGHTS:
+        options["commit_reveal"] = False
+        block_time = "instant"
+    with Devchain(neurons=neurons, hyperparameters=options, block_time=block_time) as chain:
         for _ in range(ROUNDS):
             for times, where, code in ((ours, OWN_ENVIRONMENT, own), (theirs, environment, other)):
                 took, further = run(where, code + TIMES, package, url=chain.url, neurons=neurons, calls=calls)

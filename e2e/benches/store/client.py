@@ -59,7 +59,7 @@ def compare_with_aetcd() -> dict[str, Rounds]:
     theirs = compatibility.python("aetcd")[0]
     with servers.store() as url:
         return {
-            load: [
+            f"store_aio_{load}_ratio": [
                 (load_ms(sys.executable, "mycelium", load, url), load_ms(theirs, "aetcd", load, url))
                 for _ in range(ROUNDS)
             ]
@@ -99,9 +99,9 @@ def compare_ranges() -> dict[str, Rounds]:
             return [(cpu_ms(subnet, large), cpu_ms(subnet, small)) for _ in range(ROUNDS)]
 
         return {
-            "ascending": rounds(validator, descending=False),
-            "descending": rounds(validator, descending=True),
-            "miner": rounds(miner, descending=True),
+            "store_range_ascending_ratio": rounds(validator, descending=False),
+            "store_range_descending_ratio": rounds(validator, descending=True),
+            "store_range_miner_ratio": rounds(miner, descending=True),
         }
 
 

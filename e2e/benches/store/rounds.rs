@@ -11,11 +11,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use e2e::bench::process::Process;
+use e2e::bench::script::python;
 use e2e::bench::{Baseline, Good, Measured, median};
 use e2e::cluster::pki::{Pki, Subject};
 
 use crate::attacks::{Attackers, WITH_PERMIT};
-use crate::client::python;
 use crate::group::{ETCD, Group, judges};
 use crate::miner::{Miner, hotkey, start_chain};
 use crate::wait;
@@ -121,7 +121,7 @@ impl Rounds {
         answer.args(miners.iter().map(|(number, url)| format!("{}={url}", hotkey(*number))));
         let answering = Program::start(&mut answer)?;
 
-        let mut lead = python("leader.py")?;
+        let mut lead = python("store/leader.py")?;
         lead.arg(url).arg(authority);
         lead.args(miners.iter().map(|(number, _)| hotkey(*number).to_string()));
         Ok(Self { leader: Program::start(&mut lead)?, miners: answering })
