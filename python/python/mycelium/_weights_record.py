@@ -101,7 +101,7 @@ class WeightsRecord:
         }
         new = self.folder / "request.new"
         with new.open("w") as file:
-            json.dump(request, file)
+            file.write(json.dumps(request))
             file.flush()
             os.fsync(file.fileno())
         new.replace(self.folder / "request")
