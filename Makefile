@@ -332,7 +332,7 @@ check: $(DENY) $(GO) $(HELM) $(SHELLCHECK) $(VENV)/.test ## Run the quick checks
 	@cd e2e/endurance && $(VENV)/bin/mypy
 	@cd e2e/benches/sidecar && MYPYPATH=../../subnet/tests:../../devchain/python $(VENV)/bin/mypy --strict doctor.py health.py hook.py fleet.py faults.py stray.py validators.py
 	@cd e2e/benches/sidecar && $(VENV)/bin/mypy --strict --ignore-missing-imports validator.py
-	@MYPYPATH=python/python $(VENV)/bin/mypy --strict --follow-imports=silent e2e/benches/store/leader.py e2e/benches/store/client_loads.py
+	@MYPYPATH=python/python $(VENV)/bin/mypy --strict --follow-imports=silent e2e/benches/store/leader.py e2e/benches/store/client_loads.py e2e/benches/sidecar/signed_requests.py
 	@MYPYPATH=python/python:e2e/devchain/python:e2e/judges $(VENV)/bin/mypy --strict --follow-imports=silent e2e/benches/store/client.py
 
 # In the dev profile, Clippy and rustdoc share the macros and build scripts of the tests.
