@@ -62,30 +62,16 @@ impl Selection {
         skip: impl Fn(&Workload) -> Option<&'static str>,
         action: impl Fn(Target) -> Result<()> + Sync,
     ) -> Result<()> {
-        let listed = if self.all { self.confirm_all(kubectl, verb, skip)? } else { Vec::new() };
-        let run = |name: &str| {
-            let known = listed.iter().find(|workload| workload.reference() == name);
-            let workload = known.cloned().map_or_else(|| Workload::find(kubectl, name), Ok)?;
-            // The workload can have changed while the user was asked.
-            action(Target::of(kubectl, workload).now()?)
-        };
-        if let [name] = &self.names[..] {
-            return run(name);
+        // The workload can have changed while the user was asked.
+        let run = |workload: Workload| action(Target::of(kubectl, workload).now()?);
+        if self.all {
+            let workloads = self.confirm_all(kubectl, verb, skip)?;
+            return run_each(verb, &workloads, Workload::reference, |workload| run(workload.clone()));
         }
-        let names = if self.all { listed.iter().map(Workload::reference).collect() } else { self.names.clone() };
-        let results = parallel::map(&names, |name| {
-            run(name).inspect_err(|error| output::note(&format!("error: {name}: {error:#}")))
-        });
-        let failed: Vec<&str> =
-            names.iter().zip(results).filter(|(_, result)| result.is_err()).map(|(name, _)| name.as_str()).collect();
-        ensure!(
-            failed.is_empty(),
-            "`{verb}` has failed for {} of {}: {}",
-            failed.len(),
-            names.len(),
-            failed.join(", ")
-        );
-        Ok(())
+        if let [name] = &self.names[..] {
+            return run(Workload::find(kubectl, name)?);
+        }
+        run_each(verb, &self.names, String::clone, |name| run(Workload::find(kubectl, name)?))
     }
 
     fn confirm_all(
@@ -111,6 +97,23 @@ impl Selection {
         }
         Ok(selected)
     }
+}
+
+/// Runs the command `verb` for all items at once. Prints each failure when it happens, and lists them at the end.
+fn run_each<T: Sync>(
+    verb: &str,
+    items: &[T],
+    name_of: fn(&T) -> String,
+    run: impl Fn(&T) -> Result<()> + Sync,
+) -> Result<()> {
+    let failures = parallel::map(items, |item| {
+        let (error, name) = (run(item).err()?, name_of(item));
+        output::note(&format!("error: {name}: {error:#}"));
+        Some(name)
+    });
+    let failed: Vec<String> = failures.into_iter().flatten().collect();
+    ensure!(failed.is_empty(), "`{verb}` has failed for {} of {}: {}", failed.len(), items.len(), failed.join(", "));
+    Ok(())
 }
 
 /// Returns why a workload has no pod to replace, if that is intended.
