@@ -28,9 +28,14 @@ pub(crate) struct World {
 }
 
 impl World {
+    /// Returns the cluster, in whatever state other tests have put the quickstart.
+    pub(crate) fn current() -> Result<Self> {
+        Ok(Self { kubectl: Kubectl::of_running_cluster()? })
+    }
+
     /// Waits until the quickstart is Ready and returns the cluster.
     pub(crate) fn at_rest() -> Result<Self> {
-        let world = Self { kubectl: Kubectl::of_running_cluster()? };
+        let world = Self::current()?;
         wait_until(PATIENCE, "the quickstart to be ready", || {
             for (kind, name) in quickstart() {
                 world.expect_condition(kind, name, "Ready", "True")?;

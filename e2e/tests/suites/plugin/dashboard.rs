@@ -6,7 +6,6 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::Result;
-use e2e::kubectl::Kubectl;
 use e2e::layout::Layout;
 use e2e::{command, sha256_hex};
 use serde_json::json;
@@ -69,7 +68,7 @@ fn data_needs_the_token_and_the_rights_of_the_user() -> Result<()> {
 #[test]
 #[ignore = "needs a cluster"]
 fn a_large_fleet_updates_in_place_and_text_stays_text() -> Result<()> {
-    browse(&World { kubectl: Kubectl::of_running_cluster()? }, "fleet")
+    browse(&World::current()?, "fleet")
 }
 
 #[test]

@@ -2,7 +2,6 @@
 
 use anyhow::{Result, ensure};
 use e2e::command;
-use e2e::kubectl::Kubectl;
 
 use super::mycelium;
 use crate::world::{NAMESPACE, World};
@@ -10,7 +9,7 @@ use crate::world::{NAMESPACE, World};
 #[test]
 #[ignore = "needs a cluster"]
 fn logs_of_all_workloads_are_printed_one_after_the_other() -> Result<()> {
-    let world = World { kubectl: Kubectl::of_running_cluster()? };
+    let world = World::current()?;
     let text = command::run(&mut mycelium(&world, NAMESPACE, &["logs", "--container=sidecar", "--tail=3"])?)?;
     let mut names: Vec<&str> = text.lines().filter_map(|line| Some(line.split_once(" | ")?.0)).collect();
     names.dedup();

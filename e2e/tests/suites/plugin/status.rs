@@ -7,7 +7,6 @@ use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
 use e2e::command;
-use e2e::kubectl::Kubectl;
 use serde_json::{Value, json};
 
 use super::mycelium;
@@ -17,14 +16,10 @@ fn plugin() -> std::path::PathBuf {
     Path::new(env!("CARGO_BIN_EXE_mycelium-cluster")).with_file_name("kubectl-mycelium")
 }
 
-fn world() -> Result<World> {
-    Ok(World { kubectl: Kubectl::of_running_cluster()? })
-}
-
 #[test]
 #[ignore = "needs a cluster"]
 fn status_shows_the_subnets_of_one_hotkey() -> Result<()> {
-    let table = command::run(&mut mycelium(&world()?, NAMESPACE, &["status"])?)?;
+    let table = command::run(&mut mycelium(&World::current()?, NAMESPACE, &["status"])?)?;
     for (name, netuid) in [("validator/val-1", "1"), ("validator/val-sn2", "2")] {
         let row = table.lines().find(|line| line.starts_with(name)).with_context(|| table.clone())?;
         let cells: Vec<_> = row.split_whitespace().collect();
@@ -36,7 +31,7 @@ fn status_shows_the_subnets_of_one_hotkey() -> Result<()> {
 #[test]
 #[ignore = "needs a cluster"]
 fn requests_of_status_do_not_grow_with_the_validators() -> Result<()> {
-    let (world, folder) = (world()?, tempfile::tempdir()?);
+    let (world, folder) = (World::current()?, tempfile::tempdir()?);
     let namespace = world.kubectl.namespace("status")?;
     // With this verbosity, kubectl logs each request.
     let real = world.kubectl.command(&[]);
@@ -79,7 +74,7 @@ fn requests_of_status_do_not_grow_with_the_validators() -> Result<()> {
 #[test]
 #[ignore = "needs a cluster"]
 fn kubectl_completes_commands_flags_and_names() -> Result<()> {
-    let (world, folder) = (world()?, tempfile::tempdir()?);
+    let (world, folder) = (World::current()?, tempfile::tempdir()?);
     let kubectl = world.kubectl.command(&[]).get_program().to_owned();
     symlink(&kubectl, folder.path().join("kubectl"))?;
     for name in ["kubectl-mycelium", "kubectl_complete-mycelium"] {
@@ -113,7 +108,7 @@ fn errors_name_the_fix_and_have_exit_code_1() -> Result<()> {
         (&["status", "-o", "xml"], "json, yaml"),
     ];
     for (words, expected) in cases {
-        let (status, output, error) = command::finish(&mut mycelium(&world()?, NAMESPACE, words)?, &[])?;
+        let (status, output, error) = command::finish(&mut mycelium(&World::current()?, NAMESPACE, words)?, &[])?;
         ensure!(status.code() == Some(1) && output.is_empty() && error.contains(expected), "{words:?}: {error}");
     }
     Ok(())

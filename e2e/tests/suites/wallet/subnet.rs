@@ -4,7 +4,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use e2e::kubectl::{Kubectl, TestNamespace};
+use e2e::kubectl::TestNamespace;
 use e2e::wait::wait_until;
 use e2e::{command, sha256_hex};
 use serde_json::{Value, json};
@@ -69,7 +69,7 @@ impl Subnet {
     }
 
     pub(crate) fn start_chain(test: &str, hyperparameters: &Value, chain: &Chain<'_>) -> Result<Self> {
-        let world = World { kubectl: Kubectl::of_running_cluster()? };
+        let world = World::current()?;
         let subnet = Self { namespace: world.kubectl.namespace(test)?, world };
         let (mut neurons, mut accounts) = (Vec::new(), Vec::new());
         let miners = chain.miners.iter().map(|name| (*name, "0"));
