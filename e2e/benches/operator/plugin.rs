@@ -11,6 +11,7 @@ use e2e::bench::process::Process;
 use e2e::bench::{Baseline, Good, Measured, median, ms};
 use e2e::cluster::programs::Programs;
 use e2e::layout::Layout;
+use serde_json::json;
 use tempfile::TempDir;
 
 use crate::api_server::ApiServer;
@@ -21,7 +22,7 @@ pub(crate) const STATUS: &str = "plugin_status_100_ms";
 /// Results of [`compare`].
 pub(crate) const RATIOS: [&str; 2] = ["plugin_status_30_ratio", "plugin_why_30_ratio"];
 /// Results of [`scale`].
-pub(crate) const SCALE: [&str; 14] = [
+pub(crate) const SCALE: [&str; 16] = [
     "plugin_10x_status",
     "plugin_10x_why",
     "plugin_10x_env",
@@ -36,6 +37,8 @@ pub(crate) const SCALE: [&str; 14] = [
     "plugin_10x_restart_all",
     "plugin_10x_stop_all",
     "plugin_10x_start_all",
+    "plugin_10x_update",
+    "plugin_10x_undo",
 ];
 const ROUNDS: usize = 11;
 /// Fewer rounds for the commands that work on every validator, or that change something.
@@ -92,12 +95,21 @@ pub(crate) async fn scale() -> anyhow::Result<Vec<Measured>> {
             }
             medians.extend(times.map(median));
         }
+        user.enable_updates(&name)?;
+        for verb in ["update", "undo"] {
+            medians.push(median_of(SLOW_ROUNDS, || {
+                wait_for_operator(server)?;
+                user.time_ms(&user.plugin, &[verb, &name, "--wait=false"], 1)
+            })?);
+        }
         Ok(medians)
     };
     let (few, many) = (with_validators(10, times).await?, with_validators(100, times).await?);
-    let measured = |(name, (few, ours))| {
+    let measured = |(name, (few, ours)): (&'static str, _)| {
         let baseline = Some(Baseline::new("10 validators", few));
-        Measured { name, unit: "ms", ours, baseline, bar: Some((Good::Below, 12.0)) }
+        // A command for every validator has ten times the work.
+        let bar = if name.ends_with("_all") { 12.0 } else { 10.0 };
+        Measured { name, unit: "ms", ours, baseline, bar: Some((Good::Below, bar)) }
     };
     Ok(SCALE.into_iter().zip(few.into_iter().zip(many)).map(measured).collect())
 }
@@ -142,6 +154,14 @@ impl User {
         let has_succeeded = output.status.success() || (args[0] == "why" && output.status.code() == Some(2));
         ensure!(has_succeeded && String::from_utf8_lossy(&output.stdout).lines().count() >= lines, "{output:?}");
         Ok(took)
+    }
+
+    /// Enables a validator's auto-updates, with a registry on this machine that does not answer.
+    fn enable_updates(&self, name: &str) -> anyhow::Result<()> {
+        let container = json!({ "name": "main", "image": "127.0.0.1:9/miner:1" });
+        let patch = json!({ "spec": { "updates": {}, "template": { "spec": { "containers": [container] } } } });
+        let args = ["patch", "validator", name, "--type=merge", "--patch", &patch.to_string()];
+        e2e::command::run(&mut self.command(&self.kubectl, &args)).map(drop)
     }
 
     /// Returns the time from the start of the dashboard until it has served the list of validators.

@@ -52,22 +52,56 @@ substrate = connect()
 read = lambda: len(connect().runtime_call("SubnetInfoRuntimeApi", "get_metagraph", [1]).value["hotkeys"])
 """
 
-# These two set a weight for each neuron, and wait until the block with the weights is final.
-SET_WEIGHTS = """
+# The calls that sign wait until their block is final.
+SIGNER = """
 import mycelium
 substrate, keypair = mycelium.SubstrateInterface(url), mycelium.Keypair.create_from_uri("//Alice")
+"""
+SDK_SIGNER = """
+import bittensor, types
+chain, keypair = bittensor.Subtensor(url), bittensor.sp_core.Keypair.create_from_uri("//Alice")
+wallet = types.SimpleNamespace(coldkey=keypair, coldkeypub=keypair, hotkey=keypair)
+"""
+SET_WEIGHTS = """
 weights = {uid: uid + 100.0 for uid in range(neurons)}
 read = lambda: len(mycelium.set_weights(keypair, netuid=1, weights=weights, url=substrate).weights)
 """
 SDK_SET_WEIGHTS = """
-import bittensor, types
-chain, keypair = bittensor.Subtensor(url), bittensor.sp_core.Keypair.create_from_uri("//Alice")
-wallet = types.SimpleNamespace(coldkey=keypair, coldkeypub=keypair, hotkey=keypair)
 uids = list(range(neurons))
 def read():
     intent = bittensor.SetWeights(netuid=1, uids=uids, weights=[uid + 100.0 for uid in uids])
     chain.execute(intent, wallet, wait_for_finalization=True).raise_for_failure()
     return len(uids)
+"""
+SERVE_AXON = """
+from mycelium.chain.post_ip_to_chain import post_node_ip_to_chain
+def read():
+    assert post_node_ip_to_chain(substrate, keypair, 1, "198.51.100.9", 8091, keypair.ss58_address)
+    return neurons
+"""
+SDK_SERVE_AXON = """
+def read():
+    intent = bittensor.ServeAxon(netuid=1, ip="198.51.100.9", port=8091)
+    chain.execute(intent, wallet, wait_for_finalization=True).raise_for_failure()
+    return neurons
+"""
+# These two publish a commitment with one byte for every 20 neurons, and read it back.
+COMMITMENT = """
+from mycelium.chain.commitments import get_raw_commitment, publish_raw_commitment
+data = b"x" * (neurons // 20)
+def read():
+    assert publish_raw_commitment(substrate, keypair, 1, data)
+    assert get_raw_commitment(substrate, 1, keypair.ss58_address).data == data
+    return neurons
+"""
+SDK_COMMITMENT = """
+data = b"x" * (neurons // 20)
+def read():
+    info = {"fields": [[{f"Raw{len(data)}": "0x" + data.hex()}]]}
+    call = bittensor.calls.Commitments.set_commitment(netuid=1, info=info)
+    chain.submit_call(call, wallet, signer="hotkey", wait_for_finalization=True).raise_for_failure()
+    assert chain.read("commitment", netuid=1, hotkey_ss58=keypair.ss58_address).data == data.decode()
+    return neurons
 """
 
 # Calls after the first one. The process ends without cleanup, which is no part of the results.
@@ -130,8 +164,12 @@ RATIOS = {
     "py_first_nodes_fiber_ratio": (256, "fiber", FIBER, NODES),
     "py_get_nodes_256_ratio": (256, "fiber", FIBER, NODES),
     "py_metagraph_2500_ratio": (2500, "bittensor-11", SDK, METAGRAPH),
-    "py_set_weights_256_ratio": (256, "bittensor-11", SDK_SET_WEIGHTS, SET_WEIGHTS),
-    "py_set_weights_2500_ratio": (2500, "bittensor-11", SDK_SET_WEIGHTS, SET_WEIGHTS),
+    "py_set_weights_256_ratio": (256, "bittensor-11", SDK_SIGNER + SDK_SET_WEIGHTS, SIGNER + SET_WEIGHTS),
+    "py_set_weights_2500_ratio": (2500, "bittensor-11", SDK_SIGNER + SDK_SET_WEIGHTS, SIGNER + SET_WEIGHTS),
+    "py_axon_256_ratio": (256, "bittensor-11", SDK_SIGNER + SDK_SERVE_AXON, SIGNER + SERVE_AXON),
+    "py_axon_2500_ratio": (2500, "bittensor-11", SDK_SIGNER + SDK_SERVE_AXON, SIGNER + SERVE_AXON),
+    "py_commitment_256_ratio": (256, "bittensor-11", SDK_SIGNER + SDK_COMMITMENT, SIGNER + COMMITMENT),
+    "py_commitment_2500_ratio": (2500, "bittensor-11", SDK_SIGNER + SDK_COMMITMENT, SIGNER + COMMITMENT),
 }
 # Mycelium runs in the environment of the SDK, so that both have the same Python.
 OWN_ENVIRONMENT = "bittensor-11"
@@ -191,9 +229,12 @@ def ratio(name: str, package: Path) -> list[float]:
     theirs: list[float] = []
     options: dict[str, object] = {"epoch_consensus": "null"} if neurons > 256 else {}
     block_time = "12s"
-    if own == SET_WEIGHTS:
+    if own.startswith(SIGNER):
         options["commit_reveal"] = False
         block_time = "instant"
+    if own.endswith(COMMITMENT):
+        # Each epoch resets the quota for commitments.
+        options["tempo"] = 20
     with Devchain(neurons=neurons, hyperparameters=options, block_time=block_time) as chain:
         for _ in range(ROUNDS):
             for times, where, code in ((ours, OWN_ENVIRONMENT, own), (theirs, environment, other)):
