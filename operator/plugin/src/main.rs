@@ -59,8 +59,7 @@ fn main() -> ExitCode {
         None => run(parse()),
     });
     result.unwrap_or_else(|error| {
-        // A reader such as `head` has closed the pipe, which is not an error.
-        if error.downcast_ref::<io::Error>().is_some_and(|error| error.kind() == io::ErrorKind::BrokenPipe) {
+        if output::is_closed(&error) {
             return ExitCode::SUCCESS;
         }
         writeln!(io::stderr(), "error: {}", output::lines(&format!("{error:#}"))).ok();

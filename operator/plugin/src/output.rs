@@ -45,6 +45,11 @@ pub(crate) fn print(text: &str) -> Result<()> {
     Ok(progress::suspend(|| io::stdout().write_all(text.as_bytes()))?)
 }
 
+/// Returns whether a reader such as `head` has closed the pipe, which is not a failure of the command.
+pub(crate) fn is_closed(error: &anyhow::Error) -> bool {
+    error.downcast_ref::<io::Error>().is_some_and(|error| error.kind() == io::ErrorKind::BrokenPipe)
+}
+
 /// Writes a warning or progress to standard error.
 pub(crate) fn note(text: &str) {
     progress::suspend(|| writeln!(io::stderr(), "{}", lines(text))).ok();

@@ -3,6 +3,8 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 
+use anyhow::Result;
+
 /// The maximum number of workloads that a command works on at once, because each keeps starting kubectl.
 pub(crate) const THREADS_MAX: usize = 16;
 
@@ -26,6 +28,18 @@ pub(crate) fn map<T: Sync, R: Send>(items: &[T], work: impl Fn(&T) -> R + Sync) 
     });
     results.sort_by_key(|(position, _)| *position);
     results.into_iter().map(|(_, result)| result).collect()
+}
+
+/// Calls `work` for all items at once. `consume` receives the results in order, each as soon as it is ready.
+pub(crate) fn stream<T: Sync, R: Send>(
+    items: &[T],
+    work: impl Fn(&T) -> R + Sync,
+    consume: impl FnMut(R) -> Result<()>,
+) -> Result<()> {
+    thread::scope(|scope| {
+        let threads: Vec<_> = items.iter().map(|item| scope.spawn(|| work(item))).collect();
+        threads.into_iter().map(result_of).try_for_each(consume)
+    })
 }
 
 /// Runs two functions at once, and returns both results.

@@ -1,7 +1,10 @@
 //! The arguments that select several workloads.
 //!
-//! A command that changes them makes all requests at once, because the operator decides which pods may stop at the same
-//! time, and a group of validators may need several members to become ready.
+//! A command that changes them works on up to [`parallel::THREADS_MAX`] at once, because the operator decides which
+//! pods may stop at the same time, and a group of validators may need several members to become ready.
+
+use std::collections::HashSet;
+use std::sync::{Mutex, PoisonError};
 
 use anyhow::{Result, ensure};
 
@@ -71,7 +74,13 @@ impl Selection {
         if let [name] = &self.names[..] {
             return run(Workload::find(kubectl, name)?);
         }
-        run_each(verb, &self.names, String::clone, |name| run(Workload::find(kubectl, name)?))
+        // Two names can mean the same workload.
+        let seen = Mutex::new(HashSet::new());
+        run_each(verb, &self.names, String::clone, |name| {
+            let workload = Workload::find(kubectl, name)?;
+            let is_new = seen.lock().unwrap_or_else(PoisonError::into_inner).insert(workload.reference());
+            if is_new { run(workload) } else { Ok(()) }
+        })
     }
 
     fn confirm_all(
@@ -99,7 +108,7 @@ impl Selection {
     }
 }
 
-/// Runs the command `verb` for all items at once. Prints each failure when it happens, and lists them at the end.
+/// Runs the command `verb` for the items in parallel. Prints each failure when it happens, and lists them at the end.
 fn run_each<T: Sync>(
     verb: &str,
     items: &[T],
@@ -107,7 +116,8 @@ fn run_each<T: Sync>(
     run: impl Fn(&T) -> Result<()> + Sync,
 ) -> Result<()> {
     let failures = parallel::map(items, |item| {
-        let (error, name) = (run(item).err()?, name_of(item));
+        let error = run(item).err().filter(|error| !output::is_closed(error))?;
+        let name = name_of(item);
         output::note(&format!("error: {name}: {error:#}"));
         Some(name)
     });

@@ -117,13 +117,14 @@ pub(crate) fn run(kubectl: &Kubectl, args: &Args) -> Result<ExitCode> {
     };
     let mut has_printed = false;
     for batch in workloads.chunks(if is_short { parallel::THREADS_MAX } else { 1 }) {
-        for (printer, result) in parallel::map(batch, read) {
+        parallel::stream(batch, read, |(printer, result)| {
             match result.and_then(|()| output::print(&printer.buffer)) {
                 Ok(()) => has_printed = true,
                 Err(error) if args.listing.name.is_some() || error.is::<io::Error>() => return Err(error),
                 Err(error) => printer.note(&format!("{error:#}")),
             }
-        }
+            Ok(())
+        })?;
     }
     Ok(if has_printed { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
