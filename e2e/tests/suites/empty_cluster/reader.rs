@@ -22,8 +22,9 @@ use e2e::{
 
 pub(crate) const PATIENCE: Duration = Duration::from_mins(3);
 
-/// The image that the reader of docs/subnets.md replaces, and the fields that a subnet with an image does not need.
+/// The image that the reader of docs/subnets.md replaces.
 const PYTHON_IMAGE: &str = "python:3.12";
+/// The fields that a subnet with an image does not need, and `updates`, because no registry has the test's image.
 const FIELDS_FOR_GIT: [&str; 3] = ["source:", "command:", "updates:"];
 
 /// The credentials in docs/reference/install.md, `USER` and `PASSWORD`, as docker-registry stores them.
