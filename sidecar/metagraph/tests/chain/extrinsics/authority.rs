@@ -50,7 +50,7 @@ async fn proxy_sets_weights_until_the_hotkey_revokes_it() {
         let error = submit(&submitter, key, set_weights(&[1], &[1])).await.unwrap_err();
         assert!(matches!(error, SubmitError::Gate { .. }) && error.to_string().contains(&call), "{error}");
         assert_eq!(error.class(), FailureClass::Stop);
-        let missing = submitter.handle().check(WATCHED).await.unwrap().missing_grant.unwrap();
+        let missing = lab.check(&submitter, WATCHED).await.missing_grant.unwrap();
         assert!(missing.contains(&call), "{missing}");
     };
     is_missing("a").await;
@@ -58,7 +58,7 @@ async fn proxy_sets_weights_until_the_hotkey_revokes_it() {
     grant(&lab, alice(), Grant { delegate, scope: scope.clone(), revoke: false }).await;
     submit(&submitter, "b", set_weights(&[1], &[1])).await.unwrap();
     assert_eq!(lab.weights(1).await, [(1, u16::MAX)]);
-    assert_eq!(submitter.handle().check(WATCHED).await.unwrap().missing_grant, None);
+    assert_eq!(lab.check(&submitter, WATCHED).await.missing_grant, None);
     grant(&lab, alice(), Grant { delegate, scope, revoke: true }).await;
     is_missing("c").await;
 }

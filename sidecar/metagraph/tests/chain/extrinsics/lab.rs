@@ -10,7 +10,8 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use serde_json::{Value as Json, json};
 use sidecar_metagraph::extrinsics::{
-    CommitmentField, Intent, OpenGate, Receipt, Request, SubmitConfig, SubmitError, Submitter, Wait, Watched, Weights,
+    CommitmentField, Intent, OpenGate, Receipt, Request, SubmitConfig, SubmitError, Submitter, SubnetCheck, Wait,
+    Watched, Weights,
 };
 use sidecar_metagraph::keys::{HotkeyPair, parse_hotkey};
 use sidecar_metagraph::{Connect, SubxtConnect};
@@ -245,6 +246,21 @@ impl Lab {
             }
         };
         tokio::time::timeout(PATIENCE, sent).await.unwrap();
+    }
+
+    /// Checks the subnet up to the block that is final now. A submitter reads the last block that was announced to it,
+    /// which can be older than one that another connection has already seen.
+    pub(crate) async fn check(&self, submitter: &Submitter, watched: Watched) -> SubnetCheck {
+        let wanted = block_number(&self.node, "chain_getFinalizedHead");
+        let checked = async {
+            loop {
+                let check = submitter.handle().check(watched).await.unwrap();
+                if check.block >= wanted {
+                    return check;
+                }
+            }
+        };
+        tokio::time::timeout(PATIENCE, checked).await.unwrap()
     }
 
     /// A storage value at the last final block.

@@ -29,8 +29,8 @@ async fn second_signer_is_found_behind_newer_own_weights() {
     for key in ["b", "c"] {
         submit(&own, key, set_weights(&[2], &[1])).await.unwrap();
     }
-    assert_eq!(own.handle().check(WATCHED).await.unwrap().foreign, [ForeignExtrinsic { block, part: WEIGHTS }]);
-    assert_eq!(own.handle().check(Watched { checked: block, ..WATCHED }).await.unwrap().foreign, []);
+    assert_eq!(lab.check(&own, WATCHED).await.foreign, [ForeignExtrinsic { block, part: WEIGHTS }]);
+    assert_eq!(lab.check(&own, Watched { checked: block, ..WATCHED }).await.foreign, []);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -40,7 +40,7 @@ async fn newer_commitment_does_not_hide_the_weights_of_a_second_signer() {
     submit(&own, "a", set_weights(&[2], &[1])).await.unwrap();
     submit(&other, "a", set_weights(&[1], &[1])).await.unwrap();
     submit(&other, "b", commit("newer")).await.unwrap();
-    let foreign = own.handle().check(WATCHED).await.unwrap().foreign;
+    let foreign = lab.check(&own, WATCHED).await.foreign;
     assert_eq!(foreign.iter().map(|one| one.part).collect::<Vec<_>>(), [NeuronPart::Commitment, WEIGHTS]);
 }
 
@@ -53,7 +53,7 @@ async fn second_signer_is_found_in_the_block_of_own_weights() {
     }
     lab.blocks(5);
     let block = submit(&own, "a", set_weights(&[1], &[1])).await.unwrap().block;
-    assert_eq!(own.handle().check(WATCHED).await.unwrap().foreign, [ForeignExtrinsic { block, part: WEIGHTS }]);
+    assert_eq!(lab.check(&own, WATCHED).await.foreign, [ForeignExtrinsic { block, part: WEIGHTS }]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -78,7 +78,7 @@ async fn second_signer_is_found_in_deeply_nested_calls() {
         runtime.block_on(sent.wait_for_finalized()).unwrap();
     };
     std::thread::Builder::new().stack_size(256 << 20).spawn(send).unwrap().join().unwrap();
-    assert_eq!(own.handle().check(WATCHED).await.unwrap().foreign[0].part, WEIGHTS);
+    assert_eq!(lab.check(&own, WATCHED).await.foreign[0].part, WEIGHTS);
 }
 
 /// The gate of a sidecar without its API server.
