@@ -1,13 +1,14 @@
-//! Tests commands for several validators, with a script in place of kubectl.
+//! Tests commands for several validators.
 
 use std::fs;
 use std::io::{self, BufRead as _, BufReader};
-use std::os::unix::fs::PermissionsExt as _;
 use std::process::{Command, Stdio};
 
 use anyhow::{Context as _, Result, ensure};
 use serde_json::json;
 use tempfile::TempDir;
+
+use crate::plugin_with;
 
 /// The log of `b` waits for the file `go`, and fails if that takes too long.
 const KUBECTL: &str = r#"#!/bin/sh
@@ -44,12 +45,9 @@ fn plugin(args: &[&str]) -> Result<(Command, TempDir)> {
         validators.push(validator);
     }
     fs::write(home.path().join("list.json"), json!({ "items": validators }).to_string())?;
-    let kubectl = home.path().join("kubectl");
-    fs::write(&kubectl, KUBECTL)?;
-    fs::set_permissions(&kubectl, fs::Permissions::from_mode(0o755))?;
 
-    let mut plugin = Command::new(env!("CARGO_BIN_EXE_kubectl-mycelium"));
-    plugin.args(args).env("KUBECTL_PATH", kubectl).current_dir(&home);
+    let mut plugin = plugin_with(KUBECTL, home.path())?;
+    plugin.args(args);
     Ok((plugin, home))
 }
 

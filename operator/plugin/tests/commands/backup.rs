@@ -1,11 +1,11 @@
-//! Tests that `backup` reports scores that are on no volume, with a script in place of kubectl.
+//! Tests that `backup` reports scores that are on no volume.
 
 use std::fs;
-use std::os::unix::fs::PermissionsExt as _;
-use std::process::Command;
 
 use anyhow::{Result, ensure};
 use serde_json::{Value, json};
+
+use crate::plugin_with;
 
 const KUBECTL: &str = r#"#!/bin/sh
 case "$*" in
@@ -33,12 +33,8 @@ fn backup(args: &[&str], template: &Value) -> Result<(bool, String)> {
     fs::write(home.path().join("validator.json"), validator.to_string())?;
     fs::write(home.path().join("list.json"), json!({ "items": [validator] }).to_string())?;
     fs::write(home.path().join("with-pod.json"), json!({ "items": [validator, pod] }).to_string())?;
-    let kubectl = home.path().join("kubectl");
-    fs::write(&kubectl, KUBECTL)?;
-    fs::set_permissions(&kubectl, fs::Permissions::from_mode(0o755))?;
 
-    let mut plugin = Command::new(env!("CARGO_BIN_EXE_kubectl-mycelium"));
-    let output = plugin.arg("backup").args(args).env("KUBECTL_PATH", kubectl).current_dir(&home).output()?;
+    let output = plugin_with(KUBECTL, home.path())?.arg("backup").args(args).output()?;
     Ok((output.status.success(), String::from_utf8([output.stdout, output.stderr].concat())?))
 }
 
