@@ -4,6 +4,8 @@
 
 #[path = "commands/backup.rs"]
 mod backup;
+#[path = "commands/doctor.rs"]
+mod doctor;
 #[path = "commands/several.rs"]
 mod several;
 

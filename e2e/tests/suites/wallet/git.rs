@@ -5,6 +5,7 @@ use anyhow::{Context as _, Result, ensure};
 use e2e::wait::wait_until;
 use serde_json::json;
 
+use super::programs::check_doctor;
 use super::repository::{create_login, push, serve, spec};
 use super::subnet::{Chain, PATIENCE, Subnet, image};
 use crate::plugin::actions::{fails, succeeds};
@@ -81,13 +82,14 @@ fn manifest_of_the_page_follows_its_branch_and_goes_back_without_servers() -> Re
     check_daily_work(subnet, &first)
 }
 
-/// Reads the log of the failed commit, opens shells, and returns to the first commit by its short hash.
+/// Reads the log of the failed commit, opens shells, runs `doctor`, and returns to the first commit by its short hash.
 fn check_daily_work(subnet: &Subnet, first: &str) -> Result<()> {
     let log = succeeds(subnet, &["logs", "validator", "--since=1h"])?;
     ensure!(log.contains("broken") && log.contains("revision 4 (update)") && !log.contains("gap:"), "{log}");
 
     let shell = ["shell", "validator", "--", "python", "-c", "import os, scoring, sys; print(sys.prefix, os.getcwd())"];
     ensure!(succeeds(subnet, &shell)? == "/code/subnet/.venv /code/subnet\n");
+    check_doctor(subnet)?;
     succeeds(subnet, &["stop", "validator"])?;
     ensure!(succeeds(subnet, &shell)? == "/code/subnet/.venv /code/subnet\n");
 

@@ -86,7 +86,7 @@ fn check_sidecar_mode(subnet: &Subnet, version: &str) -> Result<()> {
 }
 
 /// The checks pass in a pod that signs, and the pod keeps signing.
-fn check_doctor(subnet: &Subnet) -> Result<()> {
+pub(super) fn check_doctor(subnet: &Subnet) -> Result<()> {
     let args = ["doctor", VALIDATOR, "--python=python3", "--rate=100", "--output=json"];
     let output = crate::plugin::mycelium(&subnet.world, subnet.name(), &args)?.output()?;
     ensure!(output.status.success(), "{output:?}");

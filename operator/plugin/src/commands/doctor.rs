@@ -10,6 +10,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use k8s_openapi::api::core::v1::{Container, Pod};
 
 use crate::cluster::kubectl::Kubectl;
+use crate::cluster::pod_spec;
 use crate::cluster::workload::Workload;
 use crate::output;
 use crate::output::own_errors;
@@ -65,8 +66,10 @@ pub(crate) fn run(kubectl: &Kubectl, args: &Args) -> Result<ExitCode> {
     if let Some(path) = &args.python {
         let wallet = &workload.spec["wallet"];
         ensure!(wallet.is_object() && wallet["mode"] != "Mounted", "{name} does not use the hook: leave out --python");
-        let container = format!("--container={}", program(&spec.containers, args)?);
-        python = Some(kubectl.command(&["exec", &pod, &container, "--", path]));
+        let container = program(&spec.containers, args)?;
+        let mut exec = kubectl.command(&["exec", &pod, &format!("--container={}", container.name), "--"]);
+        exec.args(pod_spec::exec_prefix(container)).arg(path);
+        python = Some(exec);
     }
 
     output::note("checking, which can take a minute");
@@ -110,15 +113,13 @@ fn flags(sidecar: &Container, args: &Args) -> Result<Vec<String>> {
     Ok(flags)
 }
 
-/// Returns the name of the container in which to run Python.
-fn program<'a>(containers: &'a [Container], args: &Args) -> Result<&'a str> {
+/// Returns the container in which to run Python.
+fn program<'a>(containers: &'a [Container], args: &Args) -> Result<&'a Container> {
     let found = containers.iter().find(|container| {
         container.volume_mounts.iter().flatten().any(|mount| mount.mount_path == SOCKET_DIR)
             && args.container.as_ref().is_none_or(|name| *name == container.name)
     });
-    Ok(&found
-        .context(
-            "no such container has the sidecar's socket: select the validator's or miner's container with --container",
-        )?
-        .name)
+    found.context(
+        "no such container has the sidecar's socket: select the validator's or miner's container with --container",
+    )
 }

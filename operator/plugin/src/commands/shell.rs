@@ -5,7 +5,6 @@ use std::process::ExitCode;
 
 use anyhow::{Context as _, Result, ensure};
 use crds::v1alpha1::hold::HoldReason;
-use crds::v1alpha1::source::INSTALLER_DIR;
 use k8s_openapi::api::core::v1::Container;
 
 use crate::cluster::kubectl::Kubectl;
@@ -17,10 +16,6 @@ use crate::volume::{self, shell};
 
 /// Starts the most comfortable shell that the image has.
 const SHELL: [&str; 3] = ["sh", "-c", "command -v bash >/dev/null && exec bash; exec sh"];
-/// Runs its arguments in the virtual environment of `spec.source`, as the installer's launcher does for the program.
-const IN_VIRTUAL_ENVIRONMENT: &str = r#"export VIRTUAL_ENV=/code/subnet/.venv UV_NO_SYNC="${UV_NO_SYNC:-1}"
-export PATH="$VIRTUAL_ENV/bin:$PATH:/code/tools/bin"
-exec "$@""#;
 
 /// Open a shell in a validator's or miner's container.
 ///
@@ -86,9 +81,7 @@ pub(super) fn run(kubectl: &Kubectl, args: &Args) -> Result<ExitCode> {
 fn exec(kubectl: &Kubectl, pod: &str, container: &Container, command: &[String]) -> Result<ExitCode> {
     let tty = format!("--tty={}", io::stdin().is_terminal() && io::stdout().is_terminal());
     let mut exec = kubectl.command(&["exec", pod, "--container", &container.name, "--stdin", &tty, "--"]);
-    if container.command.iter().flatten().any(|word| word == INSTALLER_DIR) {
-        exec.args(["sh", "-c", IN_VIRTUAL_ENVIRONMENT, "sh"]);
-    }
+    exec.args(pod_spec::exec_prefix(container));
     if command.is_empty() {
         exec.args(SHELL);
     }
