@@ -187,9 +187,11 @@ hand_over() {
   say 'The first build takes a long time. Nothing is installed until it finishes.'
   build_target plugin --output "$programs"
   "$plugin" --version >/dev/null 2>&1 || return 0
-  options=(install ${VALUES:+--values "$VALUES"} ${SET:+--set "$SET"} "--description=$(commit)")
+  read -ra options <<<"install ${INSTALL_FLAGS:-}"
+  options+=(${VALUES:+--values "$VALUES"} ${SET:+--set "$SET"} "--description=$(commit)")
   # Finds mistakes before the long part of the build. This name needs no images, and is never installed.
-  "$plugin" "${options[@]}" --check --registry "$prefix" | sed '/^$/,$d'
+  "$plugin" "${options[@]}" --check --registry "$prefix" | sed '/^$/,$d' ||
+    fail 'nothing was installed: see the output above. If it suggests a flag, repeat this command with INSTALL_FLAGS=--FLAG'
   # The values that are installed can need the development chain too.
   parts=(operator sidecar)
   if [[ ${SET:-} == *devchain* ]] || grep -qs devchain "${VALUES:-/dev/null}" ||
@@ -227,6 +229,7 @@ check_registry
 check_builder
 make_scratch
 [ "$registry" != k3s ] || hand_over
+[ -z "${INSTALL_FLAGS:-}" ] || fail "INSTALL_FLAGS \`$INSTALL_FLAGS\` needs REGISTRY=k3s and a plugin that runs on this machine: remove the variable"
 check_cluster
 [ "$registry" != k3s ] || check_k3s
 find_releases

@@ -87,6 +87,7 @@ fn mistakes_are_found_before_the_build() {
         ("SET=", "gateway.endpoints and network.endpoints are empty"),
         ("SET=netwrok.netuid=1", "netwrok"),
         ("VALUES=missing.yaml", "missing.yaml"),
+        ("INSTALL_FLAGS=--allow-downgrade", "needs REGISTRY=k3s"),
     ] {
         assert_refused(&laptop(""), &[REGISTRY, ENDPOINTS, variable], words);
     }
@@ -231,4 +232,11 @@ fn plugin_installs_on_k3s_without_kubectl_and_helm() {
 
     let machine = server(r#"case "$*" in *--check*) echo 'FAILED memory'; exit 1;; esac"#);
     assert_refused(&machine, &["REGISTRY=k3s"], "FAILED memory");
+    assert_refused(&machine, &["REGISTRY=k3s"], "repeat this command with INSTALL_FLAGS=");
+
+    let machine = server("");
+    let flags = "--pod-network=10.52.0.0/15 --allow-downgrade";
+    let (ok, text) = install(&machine, &["REGISTRY=k3s", &format!("INSTALL_FLAGS={flags}")]);
+    let calls = calls_with(&machine, &format!("plugin install {flags} "));
+    assert!(ok && calls.len() == 2, "both the check and the installation need the flags: {text}{calls:?}");
 }
