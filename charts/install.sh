@@ -191,7 +191,7 @@ hand_over() {
   options+=(${VALUES:+--values "$VALUES"} ${SET:+--set "$SET"} "--description=$(commit)")
   # Finds mistakes before the long part of the build. This name needs no images, and is never installed.
   "$plugin" "${options[@]}" --check --registry "$prefix" | sed '/^$/,$d' ||
-    fail 'nothing was installed: see the output above. If it suggests a flag, repeat this command with INSTALL_FLAGS=--FLAG'
+    fail 'nothing was installed: see the output above. If it suggests a flag, pass it in INSTALL_FLAGS, such as INSTALL_FLAGS=--pod-network=10.52.0.0/15'
   # The values that are installed can need the development chain too.
   parts=(operator sidecar)
   if [[ ${SET:-} == *devchain* ]] || grep -qs devchain "${VALUES:-/dev/null}" ||

@@ -232,7 +232,7 @@ fn plugin_installs_on_k3s_without_kubectl_and_helm() {
 
     let machine = server(r#"case "$*" in *--check*) echo 'FAILED memory'; exit 1;; esac"#);
     assert_refused(&machine, &["REGISTRY=k3s"], "FAILED memory");
-    assert_refused(&machine, &["REGISTRY=k3s"], "repeat this command with INSTALL_FLAGS=");
+    assert_refused(&machine, &["REGISTRY=k3s"], "pass it in INSTALL_FLAGS");
 
     let machine = server("");
     let flags = "--pod-network=10.52.0.0/15 --allow-downgrade";
