@@ -100,23 +100,19 @@ pub(crate) fn access(metagraph: Option<&Metagraph>, network: &NetworkConfig) -> 
     }
 }
 
-/// Adds half of the store's size to the built-in quota of each hotkey with replicas, because such a hotkey stores two
-/// checkpoints while one replaces the other. Quotas that the user has set are not changed.
+/// Adds half of the store's size to the quota of each hotkey with replicas, because such a hotkey stores two
+/// checkpoints while one replaces the other.
 fn with_room_for_checkpoints(network: &NetworkConfig) -> StoreAccess {
     let mut access = network.store.clone();
-    let quota_of_validators = |rules: &[LimitRule]| {
-        rules.iter().filter(|rule| rule.to == Grantee::Role(StoreRole::Validator)).find_map(|rule| rule.kibibytes)
-    };
-    if quota_of_validators(&access.limits).is_none() {
-        let kibibytes =
-            quota_of_validators(&built_in_limits()).map(|built_in| built_in + access.size_bytes() / 2 / 1024);
-        let replicas = network.group.iter().flat_map(|group| &group.members).filter(|member| member.replica > 0);
-        let hotkeys = replicas.map(|member| member.hotkey).filter(|hotkey| !access.owners.contains(hotkey));
-        for hotkey in hotkeys.collect::<BTreeSet<_>>() {
-            // The first matching rule applies, so a quota that the user has set for this hotkey takes precedence.
-            let to = Grantee::Caller(hotkey.to_string());
-            access.limits.push(LimitRule { to, keys: None, kibibytes, requests_per_second: None });
-        }
+    let rules = access.limits.iter().cloned().chain(built_in_limits());
+    let quota = rules.filter(|rule| rule.to == Grantee::Role(StoreRole::Validator)).find_map(|rule| rule.kibibytes);
+    let kibibytes = quota.map(|quota| quota.saturating_add(access.size_bytes() / 2 / 1024));
+    let replicas = network.group.iter().flat_map(|group| &group.members).filter(|member| member.replica > 0);
+    let hotkeys = replicas.map(|member| member.hotkey).filter(|hotkey| !access.owners.contains(hotkey));
+    for hotkey in hotkeys.collect::<BTreeSet<_>>() {
+        // The first matching rule applies, so a quota that the user has set for this hotkey takes precedence.
+        let to = Grantee::Caller(hotkey.to_string());
+        access.limits.push(LimitRule { to, keys: None, kibibytes, requests_per_second: None });
     }
     access
 }

@@ -411,6 +411,20 @@ fn member_with_another_hotkey_has_only_encrypted_parts() {
 }
 
 #[test]
+fn raising_the_quota_of_validators_keeps_the_room_for_checkpoints() {
+    let chain = Devchain::start(&STAKES);
+    let mut replicas = Replicas::start(&chain, 3);
+    let quota = |pod: &Pod| pod.get_by_socket("/v1/store/access?action=read&key=a")?.body["limits"]["bytes"].as_u64();
+    let before = until("the default quota", || quota(&replicas.pods[0]).filter(|bytes| *bytes > 4 << 20));
+
+    replicas.network.store =
+        serde_json::from_value(json!({"limits": [{"to": "validator", "kibibytes": 8192}]})).unwrap();
+    replicas.configure();
+    let after = until("the new quota", || quota(&replicas.pods[0]).filter(|bytes| *bytes != before));
+    assert_eq!(after, before + (4 << 20));
+}
+
+#[test]
 fn largest_directory_fits_the_default_store_and_leaves_no_parts_behind() {
     let chain = Devchain::start(&STAKES);
     let mut replicas = Replicas::start(&chain, 3);
@@ -439,9 +453,10 @@ fn largest_directory_fits_the_default_store_and_leaves_no_parts_behind() {
     saved(pod);
     assert_eq!(newest(pod), before);
 
+    let hotkey = pod.hotkey;
     for (store, field) in [
         (json!({"size_mib": 17}), "`spec.store.sizeMiB`"),
-        (json!({"limits": [{"to": "validator", "kibibytes": 17_000}]}), "`kibibytes`"),
+        (json!({"limits": [{"to": hotkey, "kibibytes": 17_000}]}), "`kibibytes`"),
     ] {
         replicas.network.store = serde_json::from_value(store).unwrap();
         replicas.configure();
