@@ -27,17 +27,18 @@ pub fn others_vtrust(metagraph: &Metagraph, own: &Neuron) -> Option<f64> {
 
 /// Reports weights that have expired or were never set.
 pub fn missing_weights(metagraph: &Metagraph, neuron: &Neuron) -> Option<Problem> {
-    let stale = |block: u64| format!("the last weights were set at block {block} and are too old: set weights again");
-    let message = match metagraph.oldest_weights(neuron) {
-        Some(oldest) if oldest.active => return None,
-        Some(oldest) => of_mechanism(metagraph, oldest.mechanism, &stale(oldest.last_update)),
-        None if neuron.active => {
-            let message = "the hotkey has not set weights since its registration: set weights";
-            return Some(Problem::new(Health::Warning, reason::WEIGHTS_NEVER_SET, message));
+    let never_set = "the hotkey has not set weights since its registration: set weights";
+    match metagraph.oldest_weights(neuron) {
+        Some(oldest) if oldest.active => None,
+        Some(oldest) => {
+            let block = oldest.last_update;
+            let stale = format!("the last weights were set at block {block} and are too old: set weights again");
+            let message = of_mechanism(metagraph, oldest.mechanism, &stale);
+            Some(Problem::new(Health::Failing, reason::WEIGHTS_STALE, message))
         }
-        None => stale(neuron.last_update),
-    };
-    Some(Problem::new(Health::Failing, reason::WEIGHTS_STALE, message))
+        None if neuron.active => Some(Problem::new(Health::Warning, reason::WEIGHTS_NEVER_SET, never_set)),
+        None => Some(Problem::new(Health::Failing, reason::WEIGHTS_STALE, never_set)),
+    }
 }
 
 /// Names the mechanism, if the subnet has several.

@@ -56,6 +56,15 @@ fn reconcile(workload: &mut Workload, observed: &Observed) -> (String, String) {
 }
 
 #[test]
+fn registration_is_not_reported_as_the_last_weights() {
+    let mut observed = with_updates(0, 0);
+    Arc::make_mut(observed.chain.metagraph.as_mut().unwrap()).neurons[0].active = false;
+    let (reason, message) = reconcile(&mut validator(|_| {}), &observed);
+    assert_eq!(reason, reason::WEIGHTS_STALE);
+    assert_eq!(message, "the hotkey has not set weights since its registration: set weights");
+}
+
+#[test]
 fn each_mechanism_with_weights_must_be_current() {
     let mut workload = validator(|_| {});
     assert_eq!(reconcile(&mut workload, &with_updates(0, 0)).0, reason::WEIGHTS_NEVER_SET);
