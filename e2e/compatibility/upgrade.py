@@ -21,9 +21,10 @@ ROOT = Path(__file__).resolve().parents[2]
 BUILT = Path(os.environ["MYCELIUM_SIDECAR"]).parent
 DEADLINE_S = 600
 
-# Counts its starts in the directory of its scores, and sets weights.
+# Counts its starts in the directory of its scores, and sets weights on a miner whose UID differs between the subnets.
 VALIDATOR = """
 import contextlib, http.client, os, socket, time
+weights = '{"hotkeys": ["5GCXWsxB5sFPD7jAEw8rtMS2ejJS9nCVJJuxUALWBt6WQcMU"], "weights": [1]}'
 with open("/scores/starts", "a") as starts:
     starts.write("x")
 while True:
@@ -31,7 +32,7 @@ while True:
         connection = http.client.HTTPConnection("sidecar")
         connection.sock = socket.socket(socket.AF_UNIX)
         connection.sock.connect(os.environ["MYCELIUM_SOCKET"])
-        connection.request("POST", "/v1/weights", '{"uids": [3], "weights": [1]}', {"Content-Type": "application/json"})
+        connection.request("POST", "/v1/weights", weights, {"Content-Type": "application/json"})
         print(connection.getresponse().status, flush=True)
     time.sleep(5)
 """
@@ -243,6 +244,17 @@ def has_settled(sidecar_tag: str) -> bool:
     return all(sidecar_tag in image for image in images.split())
 
 
+def until_all_set_weights() -> None:
+    """Wait until each validator has set weights in a later block than any of them so far."""
+
+    def blocks() -> list[int]:
+        validators = json.loads(cluster("kubectl", "get", "validators", "--output=json"))["items"]
+        return [one["status"]["neuron"]["lastWeightsBlock"] for one in validators]
+
+    latest = max(blocks())
+    until("new weights on all subnets", lambda: min(blocks()) > latest)
+
+
 @pytest.mark.usefixtures("_empty_cluster")
 def test_fleet_of_the_last_release_gets_new_defaults_only_with_its_next_pods(earlier: Path) -> None:
     earlier_tag = install(earlier, earlier / "target")
@@ -263,13 +275,14 @@ def test_fleet_of_the_last_release_gets_new_defaults_only_with_its_next_pods(ear
     apply("Validator", "third", spec("hotkey", main, networkRef={"name": "third"}))
     apply("Miner", "first", spec("miner", server, wallet={}, axon={"exposure": "ClusterIP"}))
     until("the fleet", lambda: has_settled(earlier_tag) and status().get("watchdog", {}).get("proof") == "Weights")
+    until_all_set_weights()
     before = containers()
     assert len(before) == 5
 
     tag = install(ROOT, BUILT.parent)
     until("the new sidecars", lambda: has_settled(tag))
-    block = status()["neuron"]["lastWeightsBlock"]
-    until("new weights", lambda: status()["neuron"]["lastWeightsBlock"] > block and has_settled(tag))
+    until_all_set_weights()
+    until("a settled fleet", lambda: has_settled(tag))
     assert containers() == before
 
     def replace_pod() -> None:
