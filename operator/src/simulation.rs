@@ -53,6 +53,7 @@ use crate::fixtures::{GENESIS, hotkey};
 use crate::model::labels;
 use crate::probes::registries::Answer;
 use crate::resources::claim;
+use crate::resources::settings::SETTINGS_FILE;
 use crate::run::{Clients, operate};
 use crate::telemetry::metrics::Metrics;
 use cluster::{BROKEN, Cluster, change, is_download};
@@ -613,7 +614,12 @@ impl World {
             if path.contains("/persistentvolumeclaims/") {
                 names.insert(object["metadata"]["name"].as_str().unwrap().to_owned(), "a claim".to_owned());
             }
-            (!hidden.iter().any(|part| path.contains(part))).then(|| (path.to_owned(), visible(object.clone())))
+            // A sidecar's trial leaves empty settings behind, which mean the same as none.
+            let is_empty = object["data"] == json!({ SETTINGS_FILE: "{}" });
+            if is_empty || hidden.iter().any(|part| path.contains(part)) {
+                return None;
+            }
+            Some((path.to_owned(), visible(object.clone())))
         });
         let renamed = objects.into_iter().map(|(path, mut object)| {
             rename(&mut object, &names);
