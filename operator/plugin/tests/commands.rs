@@ -6,6 +6,8 @@
 mod backup;
 #[path = "commands/doctor.rs"]
 mod doctor;
+#[path = "commands/retry.rs"]
+mod retry;
 #[path = "commands/several.rs"]
 mod several;
 

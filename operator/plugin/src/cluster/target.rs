@@ -324,7 +324,8 @@ impl Target {
                 return Ok(now.explain(cause));
             }
             was_new = true;
-            if let Some(fault) = fault(pod)? {
+            let before = if self.is_other(pod) { None } else { self.pod.as_ref() };
+            if let Some(fault) = fault(pod, before)? {
                 return Ok(Progress::Pending(fault));
             }
             // A crashing program is briefly ready after each start.
@@ -349,15 +350,19 @@ impl Target {
 }
 
 /// Returns why a pod is not ready, or `None` if it is ready. Fails if a container keeps crashing.
-pub(crate) fn fault(pod: &Pod) -> Result<Option<String>> {
+///
+/// `before` is the same pod before the request, if it existed. Its restarts do not count: they include every earlier
+/// change of the sidecar's image, and crashes from long ago.
+fn fault(pod: &Pod, before: Option<&Pod>) -> Result<Option<String>> {
     let Some(reason) = unready_reason(pod) else { return Ok(None) };
     let started = pod.status.as_ref().and_then(|status| status.start_time.as_ref());
     if started.is_some_and(|started| Timestamp::now().duration_since(started.0) < CRASHING_MIN) {
         return Ok(Some(reason));
     }
-    if let Some(container) = statuses(pod).find(|container| !container.ready && container.restart_count >= RESTARTS_MAX)
-    {
-        bail!("{}", keeps_failing(pod, container));
+    for container in statuses(pod).filter(|container| !container.ready) {
+        let earlier = before.into_iter().flat_map(statuses).find(|earlier| earlier.name == container.name);
+        let restarts = container.restart_count - earlier.map_or(0, |earlier| earlier.restart_count);
+        ensure!(restarts < RESTARTS_MAX, "{}", keeps_failing(pod, container));
     }
     Ok(Some(reason))
 }
@@ -430,7 +435,8 @@ mod tests {
             let container = json!({ "name": "main", "ready": false, "restartCount": restarts, "state": state });
             let status =
                 json!({ "conditions": [{ "type": "Ready", "status": ready }], "containerStatuses": [container] });
-            fault(&serde_json::from_value(json!({ "status": status })).unwrap()).map_err(|error| error.to_string())
+            fault(&serde_json::from_value(json!({ "status": status })).unwrap(), None)
+                .map_err(|error| error.to_string())
         };
         assert_eq!(after(2, "False"), Ok(Some("container `main`: back-off".into())));
         assert!(after(3, "False").unwrap_err().contains("-c main --previous"));
@@ -441,6 +447,6 @@ mod tests {
     fn quick_restarts_of_a_new_pod_do_not_end_the_wait() {
         let container = json!({ "name": "main", "ready": false, "restartCount": 4 });
         let status = json!({ "startTime": Timestamp::now(), "containerStatuses": [container] });
-        assert!(fault(&serde_json::from_value(json!({ "status": status })).unwrap()).is_ok());
+        assert!(fault(&serde_json::from_value(json!({ "status": status })).unwrap(), None).is_ok());
     }
 }
