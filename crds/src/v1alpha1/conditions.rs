@@ -133,7 +133,7 @@ pub mod reason {
     pub const NULL_CONSENSUS: &str = "NullConsensus";
     /// The hotkey has not set weights since its registration.
     pub const WEIGHTS_NEVER_SET: &str = "WeightsNeverSet";
-    /// The latest weights are older than the activity cutoff, so the chain ignores them.
+    /// The latest weights are older than the activity cutoff, so the chain ignores them, or none were set in that time.
     pub const WEIGHTS_STALE: &str = "WeightsStale";
     /// The chain dropped a weight commit and has not applied newer weights since.
     pub const COMMIT_LOST: &str = "CommitLost";
