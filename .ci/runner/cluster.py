@@ -62,11 +62,13 @@ STEPS = {
         Batch(
             [
                 *["plugin::", "chain::", "fields::", "group::", "signing::"],
-                *["wallet::git::", "wallet::programs::sdk_11_mounted", "miners::serving::open_request"],
+                *["wallet::programs::sdk_11_mounted", "miners::serving::open_request"],
             ],
             threads=3,
         ),
     ],
+    # These pods install Python packages, and would get almost no processor time beside the tests of another part.
+    "source": [Batch(["wallet::git::"], threads=2)],
     # The test of the log kills the API server.
     "daily-work": [Batch(["plugin::daily::"], threads=3), Batch(["plugin::daily::log::"])],
     "adopt": [Batch(["plugin::adopt::"], threads=3)],

@@ -66,6 +66,7 @@ ALL = {
     "docs": ["docs"],
     "operator": ["operator"],
     "plugin": ["plugin"],
+    "source": ["source"],
     "daily-work": ["daily-work"],
     "adopt": ["adopt"],
     "adopt-results": ["adopt-results"],
