@@ -36,6 +36,8 @@ fn large_response_of_a_registry_is_a_problem_of_its_node_only() -> Result<()> {
     let mut spec = node["spec"]["template"]["spec"].clone();
     spec["containers"][0]["command"][2] = json!(REGISTRY);
     spec["containers"][0]["readinessProbe"] = json!({ "tcpSocket": { "port": 5000 }, "periodSeconds": 1 });
+    // Without a request, the registry gets too little CPU time on a busy machine to answer within a minute.
+    spec["containers"][0]["resources"]["requests"]["cpu"] = json!("30m");
     let metadata = json!({ "name": "registry", "namespace": namespace.name() });
     let pod = json!({ "apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec });
     wait_until(PATIENCE, "the registry's pod", || world.kubectl.apply(pod.to_string().as_bytes()))?;
